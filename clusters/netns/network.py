@@ -56,9 +56,8 @@ class Links(ABC):
 
     def __init__(self) -> None:
         self.seen_within_s = SEEN_WITHIN_S  # 0 for callers that cause traffic only after a fault has begun
-        self._client_faults: set[tuple[Pair, str]] = (
-            set()
-        )  # (link, fault) for the faults on the clients' links
+        # (link, fault) for the faults on the clients' links
+        self._client_faults: set[tuple[Pair, str]] = set()
         self._polls: dict[asyncio.Future[None], str] = {}  # {a poll in flight: its node}
         # {node: when it was last polled}, and {node: when its clients' connections were last reset}
         self._polled_s: dict[str, float] = {}
@@ -78,7 +77,8 @@ class Links(ABC):
         If the link between the clients and the node has a fault, send nothing and return None. Otherwise the request's
         packets would count as evidence that the fault affected the clients.
         """
-        # Wait a moment after a reset. If another reset follows meanwhile, skip this poll.
+        # Wait a moment after the clients' connections were reset. If another reset follows meanwhile, skip this poll,
+        # because that reset could hit the poll's connection and count it as evidence.
         reset_s = self._reset_s.get(node)
         if reset_s:
             await asyncio.sleep(reset_s + BETWEEN_RESETS_S - time.monotonic())
@@ -156,6 +156,7 @@ class Links(ABC):
         counters: CallReports = {f"{a}->{b}": {"reset_connections": 0} for a, b in links}
         for node, name_by_peer in link_names.items():
             is_being_polled = node in self._polls.values()
+            # The shaper counts only the connections that were used after the last poll, which are surely the clients'.
             unpolled_s = 0 if is_being_polled else time.monotonic() - self._polled_s.get(node, 0)
             counts = await self.ask("reset", node=node, peers=list(name_by_peer), unpolled_s=unpolled_s)
             for peer, count in counts.items():

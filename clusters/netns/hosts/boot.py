@@ -43,6 +43,7 @@ class Host:
             namespaces.join(namespace)
         namespaces.unshare(MOUNTS | NAMES | IPC | PIDS)
         socket.sethostname(self.name)
+        # Each host gets its own machine id, which stays the same at each start.
         overlay({Path("/etc/machine-id"): uuid.uuid5(uuid.NAMESPACE_DNS, self.name).hex + "\n"})
         _show_interfaces()
 
@@ -76,9 +77,8 @@ class Host:
 def _show_interfaces() -> None:
     """Make /sys list this host's interfaces, where the kernel allows it. The rest of /sys stays the machine's."""
     with contextlib.suppress(OSError):
-        namespaces.mount(
-            "sysfs", TMP, NOSUID | NODEV | NOEXEC
-        )  # /tmp serves only as a temporary mount point.
+        # /tmp serves only as a temporary mount point.
+        namespaces.mount("sysfs", TMP, NOSUID | NODEV | NOEXEC)
         try:
             for part in ("class/net", "devices/virtual/net"):
                 namespaces.bind(TMP / part, Path("/sys", part))

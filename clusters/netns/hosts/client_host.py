@@ -55,13 +55,12 @@ def new_network() -> None:
     """Move this thread into a new network namespace, whose loopback interface is up."""
     namespaces.unshare(namespaces.NETWORK)
     with socket.socket() as any_socket:
-        fcntl.ioctl(
-            any_socket, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", _IFF_UP)
-        )  # struct ifreq: name, flags
+        interface_request = struct.pack("16sH22x", b"lo", _IFF_UP)  # struct ifreq: name, flags
+        fcntl.ioctl(any_socket, _SIOCSIFFLAGS, interface_request)
     for name, value in (
-        ("ipv4/ip_unprivileged_port_start", "0"),
+        ("ipv4/ip_unprivileged_port_start", "0"),  # any user may listen on low ports
         ("ipv6/conf/default/disable_ipv6", "1"),  # link-local addresses would lead around the faults
-        ("bridge/bridge-nf-call-iptables", "0"),
+        ("bridge/bridge-nf-call-iptables", "0"),  # packets cross a bridge without passing its firewall
     ):
         setting = Path("/proc/sys/net", name)
         if setting.exists():

@@ -36,8 +36,9 @@ def refusal() -> str:
     """Return why this machine cannot give nodes their own namespaces, with the remedy, in one line; "" if it can."""
     if sys.platform != "linux":
         return f"hosts need Linux; use a virtual machine, or Docker with `{IN_DOCKER}`"
-    if client_host.is_inside():
+    if client_host.is_inside():  # This process already runs in such namespaces.
         return ""
+    # Run this module as a program, which creates a host for a trial.
     with TemporaryDirectory() as directory:
         result = subprocess.run(
             client_host.command([sys.executable, "-P", "-m", __name__, directory]),

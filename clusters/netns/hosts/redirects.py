@@ -55,6 +55,7 @@ def redirect(ports: Mapping[int, int], callers: Collection[str]) -> None:
             "callers",
             *rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(stand_in(caller))),
             _load_value(socket.inet_aton(caller)),
+            # Type 0 translates the source address, to the value that was just loaded into register 1.
             genex("nat", {"type": 0, "family": socket.AF_INET, "reg_addr_min": 1}),
         )
     _commit(changes)
@@ -66,6 +67,7 @@ def enclose(allowed: Collection[tuple[str, int | None]]) -> None:
     The calls are led to a closed port, because connection tracking would not report those that a filter rejects.
     allowed: the addresses that stay open, each with its port, or with None for all ports
     """
+    # Packets over the loopback interface and DNS queries always pass.
     exemptions = [rules.meta("OIF", rules.LOOPBACK), _to_port(_DNS_PORT)]
     for address, port in allowed:
         is_ipv6 = ":" in address

@@ -105,7 +105,8 @@ class Switch:
         """Create a namespace for each node and one for the bridge, and connect every host to the bridge."""
         from pyroute2 import IPRoute
 
-        _unplug()
+        _unplug()  # An earlier cluster may have left its interface on the clients' host.
+        # This thread starts in the clients' namespace, and then moves into each new one.
         namespace_fds = {CLIENTS: self._keep_open()}
         for name in nodes:
             client_host.new_network()
@@ -134,7 +135,10 @@ class Switch:
 
 
 def _configure(number: int, others: Sequence[int]) -> None:
-    """Set up the interface of this thread's host."""
+    """Set up the interface of this thread's host.
+
+    number, others: the last part of this host's address, and of the other hosts' addresses
+    """
     from pyroute2 import IPRoute
 
     index = socket.if_nametoindex(INTERFACE)

@@ -66,7 +66,7 @@ class Connections:
                 yield sock
 
     def _destroy(self, sock: Any) -> bool:
-        """End a socket; return False if it has been closed meanwhile."""
+        """End a socket that `_sockets` has listed. Return False if it has been closed meanwhile."""
         family = sock["idiag_family"]
         selector = {name: sock[name] for name in ("idiag_sport", "idiag_dport", "idiag_if", "idiag_cookie")}
         for name in ("idiag_src", "idiag_dst"):  # The kernel takes an address as four words of 32 bits.

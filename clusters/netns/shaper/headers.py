@@ -43,6 +43,7 @@ class Headers:
             self._addresses = data[8:40]
 
         # The header of the transport protocol.
+        # It is padded with zeros, so that a short packet can be indexed too.
         segment = data[header_bytes : header_bytes + _SEGMENT_BYTES].ljust(_SEGMENT_BYTES, b"\0")
         self._segment = segment
         self.flow = b""
@@ -57,7 +58,7 @@ class Headers:
             header_bytes += 4 * data_offset_words
         elif protocol == IPPROTO_UDP:
             header_bytes += _UDP_HEADER_BYTES
-        elif protocol in ECHO:
+        elif protocol in ECHO:  # ICMP or ICMPv6
             icmp_type = segment[0]
             self.is_probe = segment[_ICMP_HEADER_BYTES:] == PROBE
             self.is_control = icmp_type not in ECHO[protocol]

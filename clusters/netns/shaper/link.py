@@ -49,13 +49,12 @@ class Link:
         self._generators: dict[str, Random] = {}
         # {(flow, whether a program caused the packet): the latest such packet that a cut has blocked}
         self._withheld: dict[tuple[bytes, bool], Packet] = {}
-        self._in_flight: deque[tuple[float, Packet, Headers | None]] = (
-            deque()
-        )  # (time of arrival, packet, headers)
+        # (time of arrival, packet, headers) of each packet on its way
+        self._in_flight: deque[tuple[float, Packet, Headers | None]] = deque()
         self._awaiting_overtake: list[tuple[Packet, Headers]] = []
         self._arrival_timer: asyncio.TimerHandle | None = None
         self._overtake_timer: asyncio.TimerHandle | None = None
-        self._busy_until_s = 0.0
+        self._busy_until_s = 0.0  # when a link with a rate limit will have sent its backlog
 
     @property
     def is_queued(self) -> bool:
@@ -103,13 +102,14 @@ class Link:
             self._send(packet, None, self._delay_s)
             return
         headers = Headers(packet.data, packet.size)
-        if headers.is_control:
+        if headers.is_control:  # The kernel's own messages, such as ICMP errors, are exempt from faults.
             packet.accept()
-        elif headers.is_probe:
+        elif headers.is_probe:  # The shaper's own pings measure the mean delay, so they get only that.
             self._loop.call_later(self.delay_s, packet.accept)
         elif self._is_cut(headers):
             self._withhold(packet, headers)
         elif self._is_hit_by("loss", headers):
+            # Only a packet that a program has caused counts as evidence, and a bare ACK does not.
             self.counts["loss"]["dropped"] += 1 if headers.says_something else 0
             packet.drop()
         else:
@@ -134,13 +134,15 @@ class Link:
         after each loss. So if no packets were kept, a connection could stay silent after the heal for as long as the
         cut had lasted.
         """
+        # On a link that the harness polls, a bare ACK may belong to the harness, so it is no evidence of the cut.
         if headers.says_something or not self._polled:
             self.counts["cut"]["held_bytes"] += packet.size
         if self.faults["cut"] == "refused":
             packet.refuse()
-        elif not headers.flow:
+        elif not headers.flow:  # It is not TCP.
             packet.drop()
         else:
+            # Bare ACKs have a key of their own, so that they do not displace the connection's data.
             key = (headers.flow, headers.says_something)
             if key in self._withheld:
                 self._withheld.pop(key).drop()
@@ -169,9 +171,8 @@ class Link:
             return 0.0
         counts = self.counts["rate_bytes_s"]
         now_s = self._loop.time()
-        evidence = (
-            1 if headers.says_something else 0
-        )  # Only the packets that a program has caused are counted.
+        # Only the packets that a program has caused are counted.
+        evidence = 1 if headers.says_something else 0
         counts["packets"] += evidence
         if self._busy_until_s > now_s + BACKLOG_S:
             counts["dropped"] += evidence
@@ -197,6 +198,7 @@ class Link:
                 self._arrival_timer = self._loop.call_at(due_s, self._arrive)
                 return
             self._in_flight.popleft()
+            # A packet without headers was sent while the link had no fault. It is spared, and so is a bare ACK.
             if headers is None or not headers.says_something:
                 packet.accept()
             elif self._begins_reply(headers) and self._is_hit_by("lose-reply", headers):

@@ -113,10 +113,8 @@ class Queues:
     def __init__(self, namespace: Namespace, addresses: list[str]) -> None:
         self._channel = namespace.raw_socket(socket.AF_NETLINK, NETLINK_NETFILTER)
         self._channel.setsockopt(SOL_NETLINK, NETLINK_NO_ENOBUFS, 1)  # a full buffer drops, like a switch's
-        for option in (
-            socket.SO_RCVBUF,
-            SO_RCVBUFFORCE,
-        ):  # The second may exceed the system's limit, if permitted.
+        # SO_RCVBUFFORCE may exceed the system's limit, but needs a permission. Without that, the first setting stays.
+        for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
             with contextlib.suppress(PermissionError):
                 self._channel.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
         self.addresses = addresses
@@ -136,9 +134,13 @@ class Queues:
         """
         queue = struct.pack("!H", number)
         settings = [
-            b"" if queue in self._callbacks else _attribute(COMMAND, "B3x", BIND),
+            b""
+            if queue in self._callbacks
+            else _attribute(COMMAND, "B3x", BIND),  # A queue is bound only once.
+            # How many bytes of each packet the kernel copies to us.
             _attribute(PARAMETERS, "!IB3x", 0xFFFF if exact else HEADER_BYTES, COPY_PACKET),
             _attribute(MAX_LENGTH, "!I", MOST_PACKETS),
+            # MASK selects the flag to change, and FLAGS gives its new value.
             _attribute(MASK, "!I", UNSEGMENTED),
             _attribute(FLAGS, "!I", 0 if exact else UNSEGMENTED),
         ]
@@ -159,9 +161,8 @@ class Queues:
             if kind == PACKET:
                 callback = self._callbacks[message[_QUEUE_NUMBER]]
                 callback(Packet(self, message))
-            elif (
-                -negative_errno != errno.ENOENT
-            ):  # ENOENT means that the packet has vanished with its device.
+            elif -negative_errno != errno.ENOENT:
+                # Any other message is an error. ENOENT is harmless: the packet has vanished with its device.
                 raise OSError(-negative_errno, os.strerror(-negative_errno))
 
     def send(self, kind: int, queue: bytes, attributes: bytes) -> None:

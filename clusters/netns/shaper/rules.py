@@ -154,9 +154,9 @@ def _create_table() -> bytes:
             messages += change(
                 nft.nft_chain_msg, nft.NFT_MSG_NEWCHAIN, 0, table=TABLE, name=name, hook=hook, type="filter"
             )
-        messages += _append(f"refuse-{chain}", marked + reset) + _append(
-            f"refuse-{chain}", marked + unreachable
-        )
+        # A marked TCP packet is answered with a reset, and any other marked packet with "port unreachable".
+        messages += _append(f"refuse-{chain}", marked + reset)
+        messages += _append(f"refuse-{chain}", marked + unreachable)
     return messages
 
 
@@ -197,7 +197,7 @@ def _encode_rule(rule: Rule, native: bool) -> bytes:
         offset = _SOURCE_PORT_OFFSET
         value = struct.pack("!H", port)
     if rule.chain == "output":
-        offset += len(value)
+        offset += len(value)  # In each of these headers, the destination directly follows the source.
     match += field(header, offset, value)
 
     if rule.queue is None:

@@ -61,9 +61,8 @@ class Shaper:
         self._ends: dict[str, End] = {}
         self._shaped_ends: dict[str, _ShapedEnd] = {}  # the ends that have a namespace
         self._links: dict[tuple[str, str], Link] = {}
-        self._queue_numbers: dict[
-            str, int
-        ] = {}  # {end: the queue for packets from it}; the next is for those to it
+        # {end: the number of the queue for packets from it}. The next number is for packets to it.
+        self._queue_numbers: dict[str, int] = {}
         self._addresses: set[str] = set()
         self._spared: list[Spared] = []
 
@@ -94,6 +93,7 @@ class Shaper:
         for name, end in self._ends.items():
             if name in self._shaped_ends:
                 continue
+            # Each end has two queues, one for each direction, and keeps their numbers when it moves.
             self._queue_numbers.setdefault(name, FIRST_QUEUE + 2 * len(self._queue_numbers))
             try:
                 self._enter(name, end)
@@ -140,7 +140,7 @@ class Shaper:
             if peer in self._ends:
                 peer_by_address.update(dict.fromkeys(self._ends[peer].addresses, peer))
 
-        unpolled_ms = 1e3 * unpolled_s - TICK_MS
+        unpolled_ms = 1e3 * unpolled_s - TICK_MS  # The kernel's `idle_ms` may be wrong by one tick.
         for address, idle_ms in self._shaped_ends[node].connections.reset(peer_by_address, self._spared):
             peer = peer_by_address[address]
             if peer != CLIENTS or idle_ms < unpolled_ms:
@@ -207,7 +207,7 @@ class Shaper:
                 if peer_end.published or not peer_end.namespace:
                     directions.append((self._link(name, peer), self._queue_numbers[peer] + 1, outgoing))
                 for link, queue, ends_by_queue in directions:
-                    if link.is_queued and peer != name:
+                    if link.is_queued and peer != name:  # Only a link with a fault or a delay needs a queue.
                         needs_exact_packets = not EXACT.isdisjoint(link.faults)
                         shaped_end.queues.listen(queue, link.take, exact=needs_exact_packets)
                         ends_by_queue[queue] = peer_end
