@@ -46,6 +46,8 @@ NO_ROOT = "its user is not root, and has no sudo without a password"
 class Agent(ProcessVerbs):
     """Handles requests from the harness. Each public coroutine implements one kind of request.
 
+    tell:  sends a notification to the harness
+    token: the cluster's random name, which is the same on all its machines
     path, connection: the values of PATH and SSH_CONNECTION in the SSH session
     no_host: the reason why the node cannot have its own namespaces, or "" if it can
     """
@@ -63,7 +65,8 @@ class Agent(ProcessVerbs):
         self._path = _with_servers(path)
         self._processes = Processes(self._note_exit, [])
         self._exits: list[Facts] = []
-        self._sent_bytes = {host.LAG: 0}  # {a file: how much of it was sent}
+        # {a file that heartbeats copy to the harness: how much of it was sent}. LAG is the log of stalls.
+        self._sent_bytes = {host.LAG: 0}
         self._disk: Disk | None = None
         self._was_filled = False
         self._shaper: object = None
@@ -159,6 +162,7 @@ class Agent(ProcessVerbs):
         """
 
         async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            """Note a test call's source address, and answer with the token to show that this agent listens."""
             with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):
                 token, caller = (await reader.readline()).decode().split()
                 if token == self._token:
@@ -222,7 +226,8 @@ class Agent(ProcessVerbs):
         """Return {file: [path, offset]} for the node's log files. The harness passes these values to `get`.
 
         The offset is where the missing data starts, or None if the harness' copy is complete.
-        copies: {file: the fingerprint of the harness' copy, computed by `mark`}
+        wanted: the patterns of the log files' names
+        copies: {file: the fingerprint of the harness' copy}. A fingerprint is [size, checksum] (see `mark`)
         """
         if self._disk:
             disk_files = await self._disk.wait_for("files")
@@ -259,7 +264,7 @@ class Agent(ProcessVerbs):
         for log in strays.LOGS:
             self._sent_bytes.setdefault(f"{name}/{log}", 0)
         argv_on_disk = await self._on_disk(argv)  # This also moves the received files onto the disk.
-        if self._no_host:
+        if self._no_host:  # The node cannot have a host, that is, namespaces of its own.
             return await super().spawn(name, argv_on_disk, self._environment(env), directory, **how)
 
         # A host joins the disk's mount namespace by itself, so its command needs no wrapper.

@@ -42,7 +42,8 @@ CLEAN_WITHIN_S = 30.0
 def command(name: str) -> list[str]:
     """Return the command that starts `sh` on a machine.
 
-    The remote command is a single word, so it needs no quoting, with `ssh` or with any replacement for it.
+    The user's command in CROSSWIND_SSH may replace `ssh`. The remote command is the single word `sh`, so it needs no
+    quoting in either case.
     """
     try:
         argv = shlex.split(os.environ.get(COMMAND_VARIABLE, "")) or ["ssh"]
@@ -178,6 +179,7 @@ class Connection:
         """Update the local copies in `into` of the log files in the remote `directory`. Return the file names."""
         if not wanted:
             return []
+        # {file: a fingerprint of our copy}. From these, the machine works out which bytes we lack.
         copies = {
             str(copy.relative_to(into)): mark(copy, copy.stat().st_size)
             for copy in into.rglob("*")
@@ -187,7 +189,7 @@ class Connection:
             "log_files", directory=str(directory), wanted=list(wanted), copies=copies
         )
         for name, (path, offset) in remote_logs.items():
-            if offset is not None:
+            if offset is not None:  # None means that our copy is complete.
                 await self.fetch(Path(path), _below(into, name), offset)
         return list(remote_logs)
 
@@ -238,9 +240,9 @@ class Connection:
         # Append new output to the local copies. The times in the machine's log of stalls are converted to our clock.
         for name, encoded_data in news["files"].items():
             if name == host.LAG:
-                *lines, self._partial_lag_line = (
-                    self._partial_lag_line + base64.b64decode(encoded_data)
-                ).split(b"\n")
+                # The last line may be incomplete, and is kept for the next heartbeat.
+                lag_data = self._partial_lag_line + base64.b64decode(encoded_data)
+                *lines, self._partial_lag_line = lag_data.split(b"\n")
                 for time_ns, lag_ns in map(json.loads, lines):
                     self._note_lag(time_ns - clock_offset_ns, lag_ns)
             else:

@@ -78,6 +78,7 @@ class Fleet:
         )
 
         async def call(caller: str, node: str) -> None:
+            """Let a node, or the harness (CLIENTS), connect to a node's ports. Raises ClusterError if it cannot."""
             address = self.dialled[node]
             target = self.of[node]
             if caller == CLIENTS:
@@ -98,6 +99,7 @@ class Fleet:
             call(caller, node) for caller in (CLIENTS, *self.of) for node in self.of if caller != node
         )
 
+        # If the harness' call came from one of a machine's own addresses, the harness runs on that machine.
         self._callers = await self.each(lambda _, connection: connection.ask("callers"))
         for node, connection in self.of.items():
             if self._callers[node].get(CLIENTS) in connection.addresses:
@@ -131,8 +133,8 @@ class Fleet:
 
         # If SSH arrives from one of the machines, that is a jump host, and the harness' address is unknown.
         sources: dict[str, list[str]] = {CLIENTS: []}
-        is_harness_known = CLIENTS in self._callers[node] or observed[CLIENTS] not in owner_counts
-        if is_harness_known and observed[CLIENTS]:
+        is_from_jump_host = CLIENTS not in self._callers[node] and observed[CLIENTS] in owner_counts
+        if not is_from_jump_host and observed[CLIENTS]:
             sources[CLIENTS] = [observed[CLIENTS]]
 
         for peer, connection in self.of.items():

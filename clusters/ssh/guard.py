@@ -52,13 +52,19 @@ def unpack(into: Path) -> str:
 
 
 def main(token: str, folder: str, path: str, connection: str) -> None:
-    """Lock the machine, run the agent until it ends, and clean up. Raises ClusterError."""
+    """Lock the machine, run the agent until it ends, and clean up. Raises ClusterError.
+
+    token:  the cluster's random name, which is the same on all its machines
+    folder: where the run's files are kept
+    path, connection: the values of PATH and SSH_CONNECTION in the SSH session
+    """
     if not os.access(folder, os.W_OK | os.X_OK):
         raise ClusterError(
             f"the machine cannot write to {folder}; set CROSSWIND_SSH_DIR to a folder on its disk"
         )
     tempfile.tempdir = os.path.realpath(folder)
     for signal_number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGALRM):
+        # Exit with an exception, so that the clean-up below runs.
         signal.signal(
             signal_number, lambda *_: sys.exit("a signal told Crosswind's process on the machine to end")
         )
@@ -80,7 +86,7 @@ def main(token: str, folder: str, path: str, connection: str) -> None:
         agent = stack.enter_context(subprocess.Popen(command, env=env, cwd=work / "code"))
         stack.callback(agent.kill)
         code = agent.wait()
-        if code == -signal.SIGALRM:
+        if code == -signal.SIGALRM:  # The agent's timer has expired, which each heartbeat restarts.
             raise ClusterError(
                 "the machine got no heartbeat from the harness in time, so it has ended all faults and nodes"
             )

@@ -41,6 +41,7 @@ class MachineLinks(Links):
         )
 
         async def ssh_ports(node: str) -> list[tuple[int, int]]:
+            """Return (the caller's port, the server's port) of each SSH connection to this node's machine."""
             port = self._fleet.of[node].facts["ssh_port"]
             return [
                 (caller, port) for caller in await self._ask_shaper(node, "callers", node=node, port=port)
@@ -62,7 +63,10 @@ class MachineLinks(Links):
         await every(map(move, self._local_ends))
 
     async def ask(self, verb: str, **arguments: Any) -> Any:
-        """Pass a request on to the shapers that it concerns, and combine their answers."""
+        """Pass a request on to the shapers that it concerns, and combine their answers.
+
+        verb: the kind of request. "harm" starts faults, "heal" ends them, and "harmed" lists the active ones
+        """
         if verb == "reset":
             return await self._ask_shaper(arguments["node"], verb, **arguments)
         if verb == "harmed":
@@ -78,6 +82,7 @@ class MachineLinks(Links):
         if verb == "harm" and "delay" in faults:
             extra_ms, jitter_ms = faults["delay"]
             self._longest_delay_s = max(self._longest_delay_s, (extra_ms + jitter_ms) / 1e3)
+        # Different faults on one link may be injected at different ends, so each fault is sent by itself.
         requests = []
         for fault in faults:
             single_fault = {fault: faults[fault]} if verb == "harm" else [fault]

@@ -38,6 +38,7 @@ def resolving(addresses: Mapping[str, str], file: Path | None) -> Iterator[None]
             file.write_bytes(lines.encode() + HOSTS.read_bytes())
             namespaces.bind(file, HOSTS)
             stack.callback(namespaces.unmount, HOSTS)
+        # Wrap the resolvers of the `socket` module until the block ends.
         for name in ("getaddrinfo", "gethostbyname", "gethostbyname_ex"):
             stack.callback(setattr, socket, name, vars(socket)[name])
             setattr(socket, name, with_node_names(vars(socket)[name]))

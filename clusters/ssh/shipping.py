@@ -36,12 +36,10 @@ class Shipping:
         self._machine = machine
         self._directory = directory
         self._required = required
-        self._sent: dict[
-            Path, tuple[int, int]
-        ] = {}  # {path on the machine: (mtime, size) of the file that was sent}
-        self._locations: dict[
-            str, str | None
-        ] = {}  # {program, file or package: where the machine has it, or None}
+        # {path on the machine: (mtime, size) of the file that was sent}
+        self._sent: dict[Path, tuple[int, int]] = {}
+        # {program, file or package: where the machine has it, or None}
+        self._locations: dict[str, str | None] = {}
         self._sending = asyncio.Lock()
 
     async def prepare(
@@ -71,7 +69,9 @@ class Shipping:
         for folder in {*import_folders, *script_folders}:
             sources += _modules(Path(folder))
         files = {self._remote_path(file): file for file in sources}  # {path on the machine: local file}
-        files |= {file: file for file in self._files_in_outbox(outbox)}
+        files |= {
+            file: file for file in self._files_in_outbox(outbox)
+        }  # These have the same path on both sides.
 
         # Replace each local path in the command and its environment with the machine's path.
         remote_paths = {path: self._locations[path] or path for path in installed_files}
@@ -158,7 +158,8 @@ class Shipping:
         data = io.BytesIO()
         with tarfile.open(fileobj=data, mode="w:gz", compresslevel=1) as archive:
             for remote_path, file in sorted(files.items()):
-                # A symbolic link in the node's directory stays a link. Other links are followed.
+                # Only the files of the node's directory have the same path on both sides. A symbolic link among them
+                # stays a link. Other links are followed.
                 source = file if remote_path == file else file.resolve()
                 archive.add(
                     source,
