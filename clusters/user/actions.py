@@ -18,6 +18,8 @@ EXAMPLE = 'maintenance = ("compact",)'
 def actions_of(system: Any) -> dict[str, tuple[Callable[..., Any], list[str]]]:
     """Return {name: (method, argument names)} for the maintenance actions of a system. Raises ClusterError.
 
+    A maintenance action is a method, such as `compact`, that the class lists in `maintenance`. The argument names are
+    those of ARGUMENTS that the method must be called with.
     system: a class or an instance
     """
     system = Description.of(system)

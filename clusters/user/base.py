@@ -102,9 +102,8 @@ class Described(ABC):
         self._terms: dict[str, int] = {}
         self._last_term = 0
         self._leader: str | None = None  # the newest leader among the nodes that answered last
-        self._last_leads_error = (
-            ""  # why a node last failed to tell whether it leads, as the end of a message
-        )
+        # Why a node last failed to tell whether it leads, as the end of a message.
+        self._last_leads_error = ""
 
     @classmethod
     def offers(cls, system: Any) -> frozenset[str]:
@@ -239,7 +238,7 @@ class Described(ABC):
         """Wait until one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
         self.logs.start()
         is_prepared = self.description.prepare is None
-        prepare_without_leader_s = time.monotonic() + self.leader_deadline_s
+        prepare_without_leader_at_s = time.monotonic() + self.leader_deadline_s
         prepare_error = ""
 
         async def has_a_leader() -> bool:
@@ -247,7 +246,7 @@ class Described(ABC):
             nonlocal is_prepared, prepare_error
             if await self.leader():
                 return True
-            if not is_prepared and time.monotonic() >= prepare_without_leader_s:
+            if not is_prepared and time.monotonic() >= prepare_without_leader_at_s:
                 try:
                     is_prepared = await self._prepare()
                     prepare_error = ""
@@ -276,6 +275,7 @@ class Described(ABC):
             self._sharded = not has_settled
         self._first_leaders = set(self._terms)
 
+        # From now on, record which nodes the clients connect to.
         self._routes = ClientRoutes(self._client_nodes())
         self._routes.watch()
 
@@ -357,12 +357,15 @@ class Described(ABC):
     async def statuses(self) -> dict[str, Facts]:
         """Return the status of each node that answers.
 
-        The terms in the statuses are not the system's own. The harness makes them up by counting new leaders.
+        A status has "node", "boot" (its number of starts), "term", "role" and "leader". The role is "leader",
+        "follower", or "up" for a node that cannot lead.
+        The terms are not the system's own. The harness makes them up: each node that newly claims to lead gets the
+        next number. This method also updates `_leader` to the node with the highest term.
         """
         answers = await asyncio.gather(*map(self._ask_if_leader, self.nodes))
         statuses = {}
         for name, leads in zip(self.nodes, answers, strict=True):
-            if leads is None:
+            if leads is None:  # The node does not answer.
                 continue
             if leads and name not in self._terms:
                 self._last_term += 1
@@ -435,9 +438,8 @@ class Described(ABC):
         return None
 
     async def _ready(self, node: Node) -> bool:
-        ready: Any = self._descriptions[
-            node.name
-        ].ready  # `ready` may be a text only for local nodes (see roles.py).
+        # `ready` may be a text only for local nodes (see roles.py).
+        ready: Any = self._descriptions[node.name].ready
         return bool(await self._calls.call(ready or accepts, node))
 
     async def _prepare(self) -> bool:
@@ -478,7 +480,8 @@ class Described(ABC):
                 if error_text != last_error and (time.monotonic() < deadline_s or not last_error):
                     last_error = error_text
                     same_error_since_s = time.monotonic()
-                # Every SQL driver has a class of this name (PEP 249).
+                # Waiting does not mend wrong SQL, so give up early on it. Every SQL driver reports it with a class of
+                # this name (PEP 249).
                 is_wrong_sql = any(kind.__name__ == "ProgrammingError" for kind in type(error).__mro__)
                 if is_wrong_sql and time.monotonic() - same_error_since_s > WRONG_SQL_S:
                     raise ClusterError(f"{describe_failure()}{last_error}") from None

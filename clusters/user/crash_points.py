@@ -38,7 +38,10 @@ class HasPoints(Described, HasDisks):
         ended: dict[str, str] = {}
 
         async def wait(name: str) -> str:
+            """Return why this node did not come up, or "" if it is ready or another node has ended first."""
+
             async def is_decided() -> bool:
+                # A node that its role restarts automatically has not ended for good, unless its disk is the reason.
                 restarts = self._descriptions[name].restart is True and not self.disks.excuses(name)
                 if not restarts and not await self._runs(name):
                     ended[name] = f"{name} has ended by itself"

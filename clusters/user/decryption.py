@@ -55,7 +55,10 @@ class Decryption:
         directory: Path,
         ask: Callable[..., Awaitable[Facts]],
     ) -> None:
-        ends = {CLIENT: CLIENT, **roles}  # {node: its role}
+        ends = {
+            CLIENT: CLIENT,
+            **roles,
+        }  # {node: its role}. CLIENT is the test itself, which can only be a caller.
         try:
             expect_roles("decrypt", named, dict.fromkeys([*ends.values(), *ends]))
         except ValueError as error:
@@ -97,6 +100,7 @@ class Decryption:
                     f"decrypt names {name} as a server, but it has no port; name the caller first"
                 )
 
+        # The supervisor creates a certificate authority for the servers' hosts, and returns its certificate.
         dialled = {name: next(iter(nodes[name].address.values())).host for name in servers}
         remote = {name: host for name, host in external.items() if name in servers and not _is_local(host)}
         self._certificate = (await self._ask("open_authority", dialled=dialled, remote=remote))["certificate"]

@@ -47,7 +47,8 @@ class Layout:
         ports = {}
         for role, part in system.parts.items():
             for node in _node_names(role, part):
-                if node in roles or (node != role and node in system.roles):
+                is_name_of_other_role = node != role and node in system.roles
+                if node in roles or is_name_of_other_role:
                     raise ClusterError(
                         f"the name {node} is used by two roles or their nodes; give one of the roles another name"
                     )
@@ -66,6 +67,7 @@ class Layout:
         """
         system = Description.of(system)
         roles = {node: (services or {}).get(node, NODE) for node in nodes}
+        # {role: its nodes}. A system that starts its nodes with one `start` method has no such groups.
         groups = {} if system.way == "start" else system.roles or {}
         for role, members in groups.items():
             if not isinstance(members, (tuple, list)) or not set(members) <= set(nodes):

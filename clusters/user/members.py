@@ -71,7 +71,7 @@ class Members(Roles):
         return {"runs": False, "said": last_line or "it does not answer"}
 
     async def ask_to_remove(self, name: str, asked: Sequence[str]) -> str:
-        """Ask some of the nodes in `asked` to remove a node. Return "" if one accepts, or else the first refusal."""
+        """Ask some nodes in `asked` to remove the node `name`. Return "" if one accepts, or the first refusal."""
         self._removed.add(name)
         statuses = await self.statuses()
         leaders = [node for node in asked if statuses.get(node, {}).get("role") == "leader"]
@@ -79,6 +79,7 @@ class Members(Roles):
         random_other = self._random.choice([node for node in asked if node != name])
 
         # In some systems any member takes the request, and in others only the leader, even for its own removal.
+        # So try the other leaders, then any other node, and last the node itself if it leads.
         first_refusal = ""
         for recipient in dict.fromkeys([*other_leaders, random_other, *leaders]):
             try:
@@ -96,7 +97,8 @@ class Members(Roles):
 
         The system may refuse to remove a running node, because other nodes have only just recovered. In that case the
         node is killed first.
-        disturbed: returns whether another fault is active
+        disturbed: returns whether another fault is active. The default, `bool`, returns False
+        Return {name: details of the kill, the refusal if any, and the member lists before and after}.
         """
         lists_before = await self._member_lists()
         self._listed_before_change |= lists_before.keys()
@@ -126,6 +128,8 @@ class Members(Roles):
         """Add a removed node again, with an empty disk, and wait for all nodes to agree.
 
         A new member may exit if it cannot find another member. It is then started again.
+        disturbed: returns whether another fault is active. The default, `bool`, returns False
+        Return {name: its pid, the member lists before and after, and the disagreements that remained}.
         """
         removal = (await self.remove_node(name, disturbed))[name]  # nothing happens if it has left already
         await self._start_over(name, joins=True)
@@ -167,6 +171,7 @@ class Members(Roles):
 
         This last check is needed because a node may forget a change long after agreeing to it, such as at a restart.
         """
+        # There is nothing to check if the members never changed, or if a node is still removed.
         if not self._listed_before_change or self._removed:
             return {}
         nodes = sorted(self._listed_before_change - self.damaged_nodes())
@@ -221,7 +226,9 @@ class Members(Roles):
 
         answers = await asyncio.gather(*map(ask, self.nodes), return_exceptions=True)
         for answer in answers:
-            if isinstance(answer, MISTAKES):
+            if isinstance(
+                answer, MISTAKES
+            ):  # This is a bug in the user's method. Other errors mean no answer.
                 raise answer
         return {
             name: answer for name, answer in zip(self.nodes, answers, strict=True) if isinstance(answer, list)

@@ -58,13 +58,14 @@ class Options:
             )
         if isinstance(consistency, list | tuple):
             consistency = ",".join(map(str, consistency))
+        # Unless the user says otherwise, a node gets the time of five failovers to catch up, and at least CATCH_UP_S.
+        default_catch_up_s = max(CATCH_UP_S, 5 * (failover_s or 0))
 
         return cls(
             failover_s=failover_s,
             start_s=_seconds("start_s", description.start_s),
             timeout_s=_seconds("timeout_s", description.timeout_s) or TIMEOUT_S,
-            catch_up_s=_seconds("catch_up_s", description.catch_up_s)
-            or max(CATCH_UP_S, 5 * (failover_s or 0)),
+            catch_up_s=_seconds("catch_up_s", description.catch_up_s) or default_catch_up_s,
             delivery=delivery,
             consistency=None if consistency is None else str(consistency),
             _uncertain=_exceptions("uncertain", description.uncertain),
@@ -127,6 +128,7 @@ def _imported(name: str, kinds: tuple[type[Exception] | str, ...]) -> tuple[type
     """Return the exception classes, after importing those that are given by a name such as "mydb.Error".
 
     Names allow the user's file to load even if the library is not installed.
+    name: the option that lists these classes, for error messages
     """
     classes = []
     for kind in kinds:

@@ -49,20 +49,17 @@ class Roles(Described, Supervised):
     def __init__(self, system: Any, seed: int, nodes: Sequence[str], data_dir: Path) -> None:
         super().__init__(system, seed, nodes)
         self._data_dir = data_dir.absolute()
-        self._peer_nodes: dict[
-            str, Node
-        ] = {}  # the nodes as they see each other, and as the system's `start` gets them
+        # The nodes as they see each other, and as the system's `start` gets them.
+        self._peer_nodes: dict[str, Node] = {}
         self._without_files = set(self.nodes)  # the nodes whose directories have no files yet
         self._initial_files: dict[str, list[str]] = {}  # {node: the files that its first start has asked for}
         self._outputs = {name: Output(self._data_dir / name) for name in self.nodes}
-        self._earlier_log_sizes: dict[
-            str, dict[str, int]
-        ] = {}  # {node: the sizes of its logs before its last start}
+        # {node: the sizes of its logs before its last start}
+        self._earlier_log_sizes: dict[str, dict[str, int]] = {}
         self._down: set[str] = set()  # the nodes that a fault has ended
         self._was_ready: set[str] = set()
-        self._unready: set[str] = (
-            set()
-        )  # the nodes that have ended by themselves, and were not seen ready since
+        # The nodes that have ended by themselves, and were not seen ready since.
+        self._unready: set[str] = set()
         self.external = self.description.external
         self.restarts: list[Facts] = []
         self._restarting: dict[str, asyncio.Task[None]] = {}
@@ -75,7 +72,7 @@ class Roles(Described, Supervised):
         """Start the roles in order. A role's `prepare` must succeed before the next role starts."""
         self.logs.start()
         for role, names in self._by_role(self.nodes).items():
-            if role in self.external:
+            if role in self.external:  # This is a server that is already running.
                 await self._expect_reachable(role)
             else:
                 await self.start_nodes(names)
@@ -270,6 +267,7 @@ class Roles(Described, Supervised):
                 (node.directory / file).write_text(str(content))
         command = command_of(start, first=node.first_start, is_root=self._is_root(name))
         env = {key: str(value) for key, value in start.env.items()}
+        # Tell the harness the settings, because they may hold secrets that it must mask.
         self.on_start({**start.files, "env": env, "command": command})
 
         log_sizes = self._outputs[name].sizes()
@@ -295,7 +293,7 @@ class Roles(Described, Supervised):
         async def ready() -> bool:
             self._expect_no_failure()
             if name in self.damaged_nodes() and not await self._runs(name):
-                return True
+                return True  # A damaged node may also end later, and then there is nothing to wait for.
             for exit_event in self.exits[earlier_exits:]:
                 if exit_event["node"] == name:
                     await self.logs.read([name], ended=True)

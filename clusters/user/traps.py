@@ -36,7 +36,14 @@ class Traps:
     ) -> tuple[int, int]:
         """Arm a trap, and return its number and the index of the log's next entry.
 
-        proxies/tapping.py describes the arguments that choose the exchange.
+        kind:     the fault that the trap injects
+        at:       a text to look for in an exchange, or in its label, such as `GET cart:7`
+        exact:    whether `at` must be the whole label
+        nth:      which of the matching exchanges is hit
+        distinct: whether repeated polls are left out of that count
+        before:   whether to fire at the request, before the server has acted
+        after:    the number of another trap, which must fire first
+        late_s:   how long a delayed reply is held back
         """
         target = {
             "at": at,

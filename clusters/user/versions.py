@@ -29,9 +29,8 @@ def versions_of(system: Description, role: str = NODE) -> tuple[str, ...]:
     are_names = all(isinstance(version, str) and version for version in declared)
     if not are_names or len(set(declared)) < len(declared):
         return ()
-    if _missing_requirements(
-        system.for_role(role)
-    ):  # Without the requirements for upgrades, only the newest version is used.
+    # Without the requirements for upgrades, only the newest version is used.
+    if _missing_requirements(system.for_role(role)):
         return tuple(declared)[-1:]
     return tuple(declared)
 
@@ -59,6 +58,7 @@ def check_versions(system: Description) -> None:
 
     roles = upgradable(system)
     if not roles:
+        # No role has two usable versions. Find out why, for the message.
         parts = (system, *system.parts.values())
         for part in parts:
             if missing := _missing_requirements(part):

@@ -138,6 +138,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         try:
             project.supervision = await host.watch(self._data_dir, slot=slot, own=True)
             await self._create(project)
+            # Compose has made each node's first start, so `start_nodes` only waits until they are ready.
             self.starts |= dict.fromkeys(self.nodes, 1)
             await self.start_nodes(self.nodes)
             await self._until_usable()
@@ -154,7 +155,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             raise
 
     async def _create(self, project: _Project) -> None:
-        """Start all containers of a copy of the file, in the order that the file demands."""
+        """Start all containers of a copy of the Compose file, and then the shaper, which injects network faults."""
         user_file = await asyncio.to_thread(compose_copy.read, self.description)
         project.members = compose_copy.members(self.nodes, user_file)
         copy = compose_copy.make(
@@ -324,7 +325,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             raise error_with_log from None
 
     async def _locate_nodes(self, project: _Project) -> None:
-        """Look up the nodes' current containers and addresses, and pass them to the shaper.
+        """Look up the nodes' current containers and addresses, store them, and pass them to the packet shaper.
 
         A container may get a new address at each start, even one that another node had before.
         """
@@ -336,9 +337,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
             ends = {CLIENTS: machine_of(containers.values())}
             for node, member in project.members.items():
-                container = containers.pop(
-                    member
-                )  # In the end, only the containers that are not nodes remain.
+                # In the end, only the containers that are not nodes remain.
+                container = containers.pop(member)
                 project.names[node] = _container_name(container)
                 project.followers[node] = [
                     _container_name(other)

@@ -48,6 +48,13 @@ class Act:
     """
 
     def __init__(self, fault: str, how: Fault, place: Sequence[Node], *figures: float) -> None:
+        """Prepare the commands, without running any. Raises ClusterError if one has an unknown placeholder.
+
+        fault:   the kind of fault, such as "pause"
+        how:     the user's command templates
+        place:   the node, or the two ends of the link
+        figures: extra_ms and jitter_ms, for the fault "latency"
+        """
         self.name = f"{fault} of {' -> '.join(node.name for node in place)}"
         self.was_shown = False
         self.is_open = False
@@ -60,6 +67,7 @@ class Act:
         ends = [
             SimpleNamespace(name=node.name, host=next(iter(node.address.values())).host) for node in place
         ]
+        # A link's commands use {a.name}, {b.host} and so on. A node's commands use {name} and {host}.
         placeholders = dict(zip(("a", "b"), ends, strict=True)) if fault in OF_LINKS else vars(ends[0])
         if fault == "latency":
             extra_ms, jitter_ms = figures or (0, 0)
@@ -93,12 +101,12 @@ class Act:
             raise self._error("failed", "do")
 
         deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
-        while not await self.shows():
+        while not await self.shows():  # This runs `proof`.
             if time.monotonic() > deadline_s:
                 raise self._error("had no effect", "do", "proof")
             await asyncio.sleep(POLL_S)
         self.was_shown = True
-        self.undo_may_fail = False
+        self.undo_may_fail = False  # The fault is now known to be active, so `undo` has something to undo.
 
     async def undo(self) -> None:
         """Run the `undo` command if the fault may be active. Raises ClusterError unless the fault is known to be over.
@@ -116,6 +124,7 @@ class Act:
             if undone is None:
                 self.undo_may_fail = True  # it may have worked, and only its answer was lost
             elif undone or self.undo_may_fail:
+                # Now `proof` decides. The fault is over only if it clearly fails, and not if it is inconclusive.
                 is_still_shown = await self.shows()
                 if is_still_shown is False:
                     self.is_open = False
@@ -168,7 +177,10 @@ class Act:
 
 
 def fill(template: str, words: Mapping[str, object]) -> str:
-    """Fill in a command template. Each value is quoted for the shell, even where the template has its own quotes."""
+    """Fill in a command template with the values in `words`, as `str.format` does.
+
+    Each value is quoted for the shell, even where the template has its own quotes.
+    """
     command = ""
     formatter = Formatter()
     for literal, field, spec, conversion in formatter.parse(template):

@@ -45,7 +45,10 @@ class HostsCluster(HasNetwork, SystemCluster):
         self._watching: asyncio.Task[None] | None = None
 
     async def _connect(self) -> Facts:
-        """Create the hosts' network and its shaper, and return the nodes' addresses."""
+        """Create the hosts' network and its packet shaper, and return {"real": addresses, "public": addresses}.
+
+        The addresses are {node: {port's name: "ip:port"}}. Here a node binds the same address that others dial.
+        """
         delay_ms = DELAY_S * 1e3 if self._has_links else 0.0
         shaper = asyncio.create_task(Network.start(self._seed, delay_ms=delay_ms, ended=self._fail))
         try:
@@ -67,6 +70,7 @@ class HostsCluster(HasNetwork, SystemCluster):
                 seed=self._seed,
             )
 
+        # Watch for Unix sockets between nodes, which no fault reaches, unless the user has declared them harmless.
         harmless = self.description.harmless
         self._harmless = Harmless(
             [harmless] if isinstance(harmless, str) else list(harmless), self.layout.ports
@@ -146,6 +150,7 @@ class HostsCluster(HasNetwork, SystemCluster):
         def check_host(name: str) -> None:
             bound_addresses = (listener.local for listener in sockets.tcp(sockets.LISTENING))
             for port in sorted({port for host, port in bound_addresses if not ip_address(host).is_loopback}):
+                # Skip the relays' own ports, the node's declared ports, and those that the user calls harmless.
                 if port in RELAY_PORTS or self._harmless.names(name, port) or self._harmless.tcp(name, port):
                     continue
                 remedy = f'add it to its ports, or declare harmless = ("tcp:{port}",)'

@@ -148,6 +148,7 @@ class SystemCluster(Members, Versions, HasPoints):
 
         The addresses are {node: {port's name: "ip:port"}}. A node binds its real addresses, and others dial the public.
         """
+        # `harmless` lists the traffic that may bypass the links without a complaint, such as idle UDP sockets.
         harmless = self.description.harmless
         idle_udp = [f"udp:{name}" for name in self.nodes if self._descriptions[name].idle_udp]
         return await self._ask(
@@ -163,7 +164,8 @@ class SystemCluster(Members, Versions, HasPoints):
             external={
                 name: await _resolve_host(name, host_name) for name, host_name in self.external.items()
             },
-            # Only peers dial back. Others call from 127.0.0.1, which Redis and PostgreSQL admit by default.
+            # On these links, the server need not see the caller's own address, since only nodes of the same role dial
+            # back. The calls come from 127.0.0.1, which Redis and PostgreSQL admit by default.
             anonymous=[(a, b) for a in self.nodes for b in self.nodes if self.roles[a] != self.roles[b]],
             binds_all=[name for name in self.nodes if self._descriptions[name].binds_all],
         )
@@ -173,11 +175,13 @@ class SystemCluster(Members, Versions, HasPoints):
         parsers = {
             name: self._descriptions[name].parser for name in self.nodes if self._descriptions[name].parser
         }
-        if parsers and self.traps:
+        if (
+            parsers and self.traps
+        ):  # Only a scripted test has traps, and only there do the proxies parse requests.
             from crosswind.clusters.proxies.exchanges.packing import pack
             from crosswind.clusters.proxies.exchanges.parser import Parser
 
-            # Another object, such as an ArgumentParser, is the role's own helper.
+            # A role's attribute `parser` may be something unrelated, such as an ArgumentParser. That is skipped.
             packed = {
                 name: pack(parser, self.roles[name])
                 for name, parser in parsers.items()
@@ -192,6 +196,7 @@ class SystemCluster(Members, Versions, HasPoints):
         await self._use_parsers()
 
         for name in self.nodes:
+            # A node binds its real addresses. Others dial its public ones, which lead through the links.
             real = {port: Address(text) for port, text in addresses["real"][name].items()}
             public = {port: Address(text) for port, text in addresses["public"][name].items()}
             directory = self._data_dir / name / "disk" if self._disks else self._data_dir / name
@@ -210,9 +215,8 @@ class SystemCluster(Members, Versions, HasPoints):
 
         if self._disks:
             await self._disks.mount({name: node.directory for name, node in self._peer_nodes.items()})
-        if (
-            self.traps is None
-        ):  # Measure the host's stalls. A script needs none of that, since it judges no time bounds.
+        # Measure the host's stalls. A scripted test (which has traps) judges no time bounds, so it does without.
+        if self.traps is None:
             await self._ask("measure", path=str(self._data_dir / host.LAG))
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:

@@ -179,10 +179,8 @@ class SshCluster(HasNetwork, SystemCluster):
         await super()._open()
         for machine in self._fleet.of.values():
             machine.worst_lag_ns = 0  # until now its agent was busy starting
-        for (
-            name,
-            node,
-        ) in self._direct_nodes.items():  # A machine may bind another address than the one that is dialled.
+        # A machine may bind another address than the one that is dialled. The harness must use the dialled one.
+        for name, node in self._direct_nodes.items():
             host = self._fleet.dialled[name]
             self._direct_nodes[name] = replace(
                 node, listen=_with_host(host, node.listen), address=_with_host(host, node.address)
@@ -261,9 +259,8 @@ class SshCluster(HasNetwork, SystemCluster):
         await self._fleet.of[name].catch_up()  # late lines of the last start must not pass for this one's
         result = await super()._start_node(name)
         for nodes in (self._direct_nodes, self._peer_nodes):
-            nodes[name] = replace(
-                nodes[name], pid=None
-            )  # On this machine, the pid would mean some other process.
+            # On this machine, the pid would mean some other process.
+            nodes[name] = replace(nodes[name], pid=None)
         return result
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:

@@ -60,13 +60,11 @@ class RunningCluster(Described):
         self._data_dir = data_dir.absolute()
         self._direct_nodes = {name: _node(self.description, name, self.layout) for name in self.nodes}
         self._key_prefix = f"run{time.time_ns() // 1_000_000}-"  # what this run's keys begin with
-        self._checked_methods: set[str] = (
-            set()
-        )  # the methods whose set, counter or log was found empty before their first call
+        # The methods whose set, counter or log was found empty before their first call.
+        self._checked_methods: set[str] = set()
         self._queue = _EmptyQueue(can_peek="peek" in self.description.client_methods)
-        self._acts: dict[
-            tuple[str, Place], Act
-        ] = {}  # the latest injection of each fault on each node or link
+        # {(fault, node or link): its latest injection}
+        self._acts: dict[tuple[str, Place], Act] = {}
         # Faults change one at a time. Otherwise a kill could end a process whose pause is just being proven.
         self._acting = asyncio.Lock()
         self._supervision: Supervision | None = None

@@ -76,9 +76,8 @@ class StackCluster(SystemCluster):
         self._ordered_to_end: set[str] = set()
         self._starting: set[str] = set()
         self._frozen: set[str] = set()
-        self._finished_jobs: set[str] = (
-            set()
-        )  # services of unknown kind that have turned out to run only once
+        # The services of unknown kind that have turned out to run only once.
+        self._finished_jobs: set[str] = set()
         # The ports on which each node listened when it was first ready, and why it was last found not ready.
         self._ports: dict[str, list[int]] = {}
         self._unready_reasons: dict[str, str] = {}
@@ -108,6 +107,7 @@ class StackCluster(SystemCluster):
             raise ClusterError(
                 "all services of the Compose file run only once; at least one must keep running"
             )
+        # Clients talk to the containers that publish a port, or to all if none does.
         served = [name for name in roles if self._services[name].published] or roles
         return Layout(roles, {name: {} for name in roles}, tuple(served), equal=False)
 
@@ -120,7 +120,8 @@ class StackCluster(SystemCluster):
         if self.description.keep_ports:
             await self._open_published_ports()
 
-        # The holders (container/holders.py) own the network namespaces. They may still run from an earlier cluster.
+        # A holder is a sleeping container that owns a service's network namespace. The holders may still run from an
+        # earlier cluster. Then only the services' containers must be created again.
         held = holders.take(self.stack)
         self._holders = held
         is_new = not held.running
@@ -142,6 +143,7 @@ class StackCluster(SystemCluster):
             )
 
         if is_new:
+            # "exits" are the addresses outside the cluster that the container may connect to.
             for name, holder in held.running.items():
                 holder["exits"] = await enclosure.resolve(
                     held.engine, held.holder(name), self._may_reach(name)
@@ -172,7 +174,12 @@ class StackCluster(SystemCluster):
         return list(cast("Sequence[str]", self.description.may_reach))
 
     def _for_supervisor(self, name: str) -> Facts:
-        """Return what the supervisor must know about a container."""
+        """Return what the supervisor must know about a container.
+
+        login:  (port, user, password) if it is a store that Crosswind can read
+        shared: the paths at which it mounts something that another node mounts too
+        stub:   its ports if it is a stub, which stands in for an outside server
+        """
         mounts = {node: self._service_settings(node).get("volumes", []) for node in self.nodes}
         nodes_per_source: Counter[str | None] = Counter()
         for node_mounts in mounts.values():
@@ -302,6 +309,7 @@ class StackCluster(SystemCluster):
         # The user's `ports` is {name: number}, either for all roles or under each role's name.
         user_ports = self.description.ports or {}
         named_ports = user_ports.get(self.roles[name], user_ports)
+        # The harness' own addresses bypass the client's link. The test's addresses lead through it.
         for nodes, direct in ((self._direct_nodes, True), (self._peer_nodes, False)):
             forwarded = {port: await self._forwarding.address(name, port, direct=direct) for port in ports}
             addresses = {
@@ -362,9 +370,11 @@ class StackCluster(SystemCluster):
         if not (await self._runs(name) and await self._has_come_up(name) and await self._is_healthy(name)):
             return False
         self._starting.discard(name)
-        if not self._is_up:
+        if not self._is_up:  # This is the cluster's first start, so the node has no forwarding addresses yet.
             await self._open_ports(name)
-        return self._descriptions[name].ready is None or await super()._ready(self._direct_nodes[name])
+        if self._descriptions[name].ready is None:  # The user has no `ready` method to ask as well.
+            return True
+        return await super()._ready(self._direct_nodes[name])
 
     async def _has_come_up(self, name: str) -> bool:
         """Return whether a container has opened the ports that it should. One without ports must be idle."""
@@ -386,12 +396,14 @@ class StackCluster(SystemCluster):
             )
             return False
         if service.kind == "rabbitmq" and rabbitmq_census.PORT not in open_ports:
-            # Some images never open the census port, so wait for it only for a while.
+            # Our census counts the queues' messages through this port. Some images never open it, so wait for it
+            # only for a while.
             listening_since_s = self._listening_s.setdefault(name, time.monotonic())
             return time.monotonic() - listening_since_s > BUSY_S
         if expected_ports:
             return True
         if service.kind == "server":
+            # A published port may be meant for a debugger, and never open. So wait for all of them only briefly.
             return open_ports >= set(service.published) or waited_s > PORT_S
 
         # The service has no known port. If it looks like a server, give it a moment to open one. EXPOSE alone is no
@@ -414,7 +426,8 @@ class StackCluster(SystemCluster):
         self._unready_reasons[name] = (
             f"; its healthcheck ends with code {code}: {host.last_line([output])}" if code else ""
         )
-        # The user's own stack works with a check that can never pass, unless a service waits for it.
+        # A healthcheck whose command is missing can never pass. The user's own stack works all the same, unless a
+        # service waits for that check. So it is ignored here in the same case.
         is_awaited = readiness.HEALTHY in readiness.conditions(self.stack, self._services[name].name)
         return code == 0 or (code in _NO_COMMAND and not is_awaited)
 
@@ -446,7 +459,9 @@ class StackCluster(SystemCluster):
             return {"pid": self._pids[name], "was_pid": self._pids[name]}
         await self.logs.read([name], ended=True)  # A start may overwrite the logs.
         self._ordered_to_end.discard(name)
-        self._outputs[name].begin(self._outputs[name].sizes())
+        self._outputs[name].begin(
+            self._outputs[name].sizes()
+        )  # The output of earlier starts no longer counts.
         self._starting.add(name)
 
         await self._ask("starting", name=name)
@@ -458,7 +473,10 @@ class StackCluster(SystemCluster):
         return {"pid": self._pids[name], "was_pid": 0}
 
     async def _watch_exit(self, name: str, exit_code: asyncio.Future[int]) -> int:
-        """Wait until a container exits, record the exit unless it was expected, and return the exit code."""
+        """Wait until a container exits, record the exit unless it was expected, and return the exit code.
+
+        If the engine fails, the cluster fails with it, and the result is -1.
+        """
         try:
             code = await exit_code
         except ClusterError as error:
@@ -470,6 +488,7 @@ class StackCluster(SystemCluster):
             # It has succeeded while the cluster was starting, so it is a one-off job and not a node.
             self._finished_jobs.add(name)
         elif name not in self._ordered_to_end:
+            # `_note_exit` starts the node again if its description says so. The restart policy decides that.
             self._descriptions[name] = replace(self._descriptions[name], restart=restarts)
             self._note_exit({"node": name, "time_ns": time.monotonic_ns(), "code": code})
         return code
@@ -521,6 +540,7 @@ class StackCluster(SystemCluster):
         return await self._freeze(nodes, frozen=False)
 
     async def _freeze(self, nodes: Sequence[str], *, frozen: bool) -> Facts:
+        """Freeze or unfreeze containers, and return {node: {"pid", "state"}} with the state afterwards."""
         results = {}
         engine = self._held.engine
         for name in nodes:

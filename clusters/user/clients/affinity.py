@@ -43,7 +43,7 @@ class Affinity:
         self._cpu_s = cpu_s
 
         min_cores, max_cores = GIL_BOUND
-        if self._pinned_cores:
+        if self._pinned_cores:  # Pinned threads stay pinned down to a lower usage.
             min_cores = STAYS_PINNED
         if not min_cores <= busy_cores <= max_cores:
             self.release()

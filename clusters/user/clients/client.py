@@ -94,6 +94,7 @@ class UserClient:
     ) -> None:
         """Create the client, without connecting yet.
 
+        make:  the user's Client class
         first: the node to connect to first
         turn:  a function that takes the node on which a call raised Fail, and returns the node to try next
         """
@@ -111,9 +112,8 @@ class UserClient:
         self._is_async = is_async(make)
         self._extra_s = 0.0
         self._deadline_s = 0.0
-        self._sql: tuple[Random, Collection[str]] | None = (
-            None  # (generator of seeds, variations); see `use_sql`
-        )
+        # (generator of seeds, variations); see `use_sql`
+        self._sql: tuple[Random, Collection[str]] | None = None
         self.statements: list[str] = []
 
     @property
@@ -152,6 +152,7 @@ class UserClient:
         async def operate(*arguments: Any) -> Any:
             self._last_node = self._assigned_node
             self.statements = []
+            # This tells `ClientRoutes` which node the connections of this operation are meant for.
             token = GIVEN.set(self._assigned_node)
             try:
                 return await self._operate(name, arguments)
@@ -167,7 +168,7 @@ class UserClient:
         try:
             client = await self._connect() if self._client is None else self._client
             if self._sql is not None:
-                client.statements = self.statements
+                client.statements = self.statements  # The SQL client appends what it sends to this list.
             timeout_s = self._options.timeout_of(name) + self._extra_s
             return await self._call_within(timeout_s, getattr(client, name), *arguments)
         except UnsupportedSqlError as error:
@@ -176,7 +177,8 @@ class UserClient:
             raise
         except Exception as error:
             refusals: tuple[type[Exception], ...] = (Fail, *self._options.failed)
-            # If both lists have one of its classes, the most specific class decides.
+            # An error is either a refusal, or uncertain, or in neither list. If both lists have one of its classes,
+            # the most specific class decides.
             listed_classes = (*refusals, *self.uncertain)
             listed_class = next((kind for kind in type(error).__mro__ if kind in listed_classes), None)
             if listed_class is None:
@@ -185,7 +187,7 @@ class UserClient:
                     f" was lost, add {type(error).__name__} to `uncertain`; if the operation certainly did not"
                     " happen, add it to `failed` or raise crosswind.Fail."
                 )
-            if listed_class not in refusals:
+            if listed_class not in refusals:  # It is uncertain or unlisted, and goes to the caller as it is.
                 raise
 
             self._assigned_node = self._next_node(self._assigned_node)
@@ -216,7 +218,7 @@ class UserClient:
         try:
             self._client = await self._call_within(timeout_s, construct)
         except Overdue:
-            if not self._is_async:  # The constructor goes on in its thread.
+            if not self._is_async:  # The constructor goes on in its thread. Close its client when it returns.
                 constructed.add_done_callback(
                     lambda _: self._close_in_thread(lambda: constructed.result().close())
                 )
@@ -226,6 +228,7 @@ class UserClient:
             # No timeout can interrupt a constructor that blocks the event loop, so its time is checked afterwards.
             if not self._is_async or time.monotonic() - started_s <= timeout_s:
                 return self._client
+        # Both an overdue constructor and one that has blocked the event loop for too long end here.
         raise SlowConnect(
             f"{NO_CONNECTION} to {self._assigned_node}: connecting took over timeout_s ({timeout_s:g} s)"
         )

@@ -93,6 +93,7 @@ class _ThreadRunner:
         self._errors: list[BaseException] = []
 
     async def run(self, works: Iterable[Work]) -> None:
+        """Run the coroutines to their ends, under a watchdog thread. Raise the first error that has occurred."""
         for work in works:
             context = contextvars.copy_context()
             context.run(IN_THREAD.set, True)
@@ -118,7 +119,7 @@ class _ThreadRunner:
             for work in list(self._unfinished):
                 if not self._try_start_thread(work, None):
                     unstarted.append(work)
-        for work in unstarted:
+        for work in unstarted:  # These got no thread, so they are cancelled here.
             self._drive(work, asyncio.CancelledError())
 
         affinity = Affinity()
@@ -153,7 +154,10 @@ class _ThreadRunner:
         return True
 
     def _drive(self, work: Work, error: BaseException | None) -> None:
-        """Run a coroutine and its blocking calls, until it ends or a timeout causes this thread to be abandoned."""
+        """Run a coroutine and its blocking calls, until it ends or a timeout causes this thread to be abandoned.
+
+        error: an exception to raise in the coroutine first, or None to simply start it
+        """
         context = self._unfinished[work]
         result = None
         # Each pass gives the coroutine the result or the error of its last call, and gets its next call.
@@ -182,7 +186,7 @@ class _ThreadRunner:
     def _resume(
         self, work: Work, context: contextvars.Context, result: Any, error: BaseException | None
     ) -> Blocking | None:
-        """Run the coroutine up to its next call; return None at its end."""
+        """Send the coroutine `result`, or raise `error` in it. Return its next blocking call, or None at its end."""
         # Poll for the lock. A thread that blocks on a lock gets it while it lacks the GIL. The next thread must then
         # block too, and the queue never empties (a lock convoy).
         pause_s = 0.0001
@@ -200,5 +204,5 @@ class _ThreadRunner:
             self._errors.append(raised)
         finally:
             self._run_lock.release()
-        del self._unfinished[work]
+        del self._unfinished[work]  # The coroutine has returned or failed.
         return None
