@@ -38,8 +38,10 @@ def bursts(
 ) -> list[Window]:
     """Draw the (inject, heal) times of the bursts, in seconds after the load began. They are sorted and do not overlap.
 
-    If the last burst does not fit into the run, it is shortened, but not below `shortest_s`.
-    fail_over: whether the first burst must last at least FAILOVER_S
+    lengths:    the kinds of burst, each as (weight, shortest length, longest length)
+    gap_s:      the shortest and the longest pause between two bursts
+    shortest_s: if the last burst does not fit into the run, it is shortened, but not below this length
+    fail_over:  whether the first burst must last at least FAILOVER_S
     """
     windows: list[Window] = []
     end_s = time_limit_s - CALM_AT_END_S

@@ -173,6 +173,7 @@ def not_delayed(
     for link in dict.fromkeys(links):
         if link in unmeasurable:
             continue
+        # The same facts hold the round trips before and after the delay began.
         grown_ms = _grown_ms(facts, facts, link)
         if grown_ms is None:
             complaints.append(f"no answer on {name(link)}")

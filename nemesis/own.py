@@ -71,6 +71,7 @@ class OwnFault(BaseNemesis):
         )
 
     async def inject(self, cluster: CanRunUserCode, step: Step) -> Evidence:
+        """Call the user's `inject`. The fault is proven by their `proof` method, or else by the result of `inject`."""
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
@@ -78,13 +79,14 @@ class OwnFault(BaseNemesis):
         node = chosen.nodes[0]
         list_silenced = active_faults.watch()
 
-        # A fault that declares no outage may still stop processes. That can be seen if the nodes are local.
+        # A fault that declares no outage may still stop processes. If the nodes are local, a task records such stops.
         if not self.does.outage and any(_pid(cluster, name) for name in cluster.nodes):
             stop_recorders = active_faults.learned.setdefault(OwnFault, {})
             stop_recorders[step.number] = asyncio.create_task(_record_stops(cluster, step.number))
             # Let the task poll once now. That imports psutil, which may take as long as a short fault.
             await asyncio.sleep(0)
 
+        # This placeholder stays if the user's method raises an error, so that the heal still runs.
         active_faults.injected[step.number] = conclude(chosen.nodes, {}, ["`inject` failed"], "")
         result = await self._call("inject", cluster, step, node)
         complaint = f"`inject` returned {result!r}; return what shows its effect, or add a method `proof`"
@@ -96,7 +98,8 @@ class OwnFault(BaseNemesis):
         active_faults.injected[step.number] = evidence
 
         if self.does.outage:
-            # Leave out a node that `restart` has restarted. That has recorded its own span, and the node serves again.
+            # Record that the nodes cannot serve from now on. Leave out a node that `restart` has restarted, because
+            # that node serves again.
             unavailable_nodes = [name for name in chosen.nodes if name not in list_silenced()]
             if unavailable_nodes:
                 active_faults.begin_span(
@@ -151,6 +154,7 @@ class OwnFault(BaseNemesis):
                         arguments = [values[parameter] for parameter in self._parameters[method]]
                         return await cluster.call(getattr(self._user_fault, method), *arguments)
                     except Exception as error:
+                        # Retry only if another fault, and not our own restarts, has paused or ended a node meanwhile.
                         if isinstance(error, NotRestarted) or not restart.others(list_silenced()):
                             raise
                     while active_faults.silenced:
@@ -175,7 +179,7 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
         poll_started_ns = active_faults.now_ns()
         counts_by_node = {node: _switch_counts_if_stopped(_pid(cluster, node)) for node in cluster.nodes}
         stopped_counts = {node: counts for node, counts in counts_by_node.items() if counts}
-        if stopped_counts != previous_counts:
+        if stopped_counts != previous_counts:  # Something has run or stopped, so a new span may begin here.
             previous_counts = stopped_counts
             span = {
                 "step": step,
@@ -184,7 +188,7 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
                 "from_ns": active_faults.now_ns(),
             }
         elif stopped_counts:
-            if "until_ns" not in span:
+            if "until_ns" not in span:  # This is the second poll that agrees, so the span is proven.
                 active_faults.spans.append(span)
             span["until_ns"] = poll_started_ns
         await asyncio.sleep(POLL_S)

@@ -133,6 +133,7 @@ def _timing_conflicts(pair: Pair, first: Nemesis, second: Nemesis) -> Iterator[s
         yield "a crash point chooses its own moment, so it can only begin during another fault"
     if pair.when == AFTER and not takes_away(first_does):
         yield f"no node has to recover from {first.name}"
+    # Routine work, which harms nothing, and a user's fault without `heal` need not last.
     may_be_instant = not first_does.harms or (isinstance(first, OwnFault) and not first.lasts)
     if pair.when == DURING and may_be_instant:
         yield f"{first.name} may be over at once, so a fault can only begin after it"
@@ -161,6 +162,7 @@ def _placement_conflicts(
     may_take_two_nodes = pair.on != SAME and takes_away(first_does) and takes_away(second_does)
     if may_take_two_nodes and is_fragile(first, second):
         smallest_role_size = min(Counter(roles.values()).values())
+        # Two nodes are a minority only among five or more, and only if each fault can be limited to one node.
         are_a_minority = smallest_role_size >= 5 and is_aimed(first) and is_aimed(second)
         if not are_a_minority:
             yield "one may cost a node its data, so together they must leave a majority alone; that takes five nodes"
@@ -196,12 +198,14 @@ def narrowed(step: Step, fault: Nemesis, *, leads: bool) -> Step:
 
     The step then hits a similar node when it runs without the other fault of the pair.
     """
+    # A target ends with the nodes that it hits, as in "isolate-leader". Replace that ending, and take the first result
+    # that the nemesis knows. If it knows none, the target stays.
     suffixes = ["leader", "one"] if leads else ["one", "random"]
     possible_targets = [_NODE_SUFFIX.sub(suffix, step.target) for suffix in suffixes]
     target = next((target for target in possible_targets if target in fault.targets), step.target)
 
     options = dict(step.options)
-    if "of" in options:
+    if "of" in options:  # Some nemeses choose their node by this option, and not by the target.
         options["of"] = "leader" if leads else "one"
     if "nodes" in options:
         # A crash point remembers its nodes, but another node may lead in a replay.

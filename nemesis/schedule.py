@@ -91,7 +91,7 @@ def draw(
         if aim:
             new_steps = [replace(step, aim=aim) for step in new_steps]
         steps += new_steps
-    if "swarm" not in names:
+    if "swarm" not in names:  # The faults of a swarm need no proof of each partition.
         steps = _delay_outages_after_cuts(steps)
     return in_order(steps)
 
@@ -104,6 +104,7 @@ def paced(schedule: Sequence[Step], pace: float) -> Schedule:
         options = dict(step.options)
         for name, value in step.options.items():
             if name in _PACED_OPTIONS:
+                # The stretched time must stay within the option's range, if it has one.
                 max_value = getattr(choices[name], "high", value)
                 options[name] = min(int(value * pace), max_value)
         return replace(step, at_s=round(step.at_s * pace, 3), options=options)
@@ -337,7 +338,9 @@ def _defaults(nemesis: Nemesis, target: str) -> dict[str, Any]:
         if isinstance(choices, Range):
             if name in optional_names:
                 defaults[name] = choices.low
-        elif name in optional_names or choices[0] is False:
+        elif (
+            name in optional_names or choices[0] is False
+        ):  # The choices of a boolean option begin with False.
             defaults[name] = choices[0]
     return defaults
 

@@ -89,9 +89,8 @@ class Swarm(NoFaults):
             del faults[rng.randrange(len(faults))]
         if rng.random() < NOISE_SHARE:
             unused_noises = [noise for noise in NOISE if noise not in members]
-            for noise_nemesis in rng.sample(
-                unused_noises, min(len(unused_noises), rng.randint(1, len(NOISE)))
-            ):
+            noise_count = min(len(unused_noises), rng.randint(1, len(NOISE)))
+            for noise_nemesis in rng.sample(unused_noises, noise_count):
                 faults.append(_noise(rng, noise_nemesis, setting))
         return faults
 

@@ -34,6 +34,7 @@ async def choose_nodes(
 
     target: "leader", "follower", "one", "majority" (of all nodes) or "all"
     pick:   a random number in [0, 1) that selects among the candidates, so that a replay chooses the same nodes
+    avoid:  the states, "paused" or "down", that keep a node from being chosen
     aim:    the role or the node to choose from
 
     If all candidates are paused or down, wait up to FREE_DEADLINE_S, and then choose no node. If no leader is found in
@@ -45,6 +46,7 @@ async def choose_nodes(
         leader = await find_leader(cluster, nodes if aim else ())
         if target == "leader" and leader is not None and leader in nodes:
             return Chosen((leader,))
+        # Choose a follower. This also happens if the leader was wanted, but none is known among these nodes.
         followers = [node for node in nodes if node != leader] or nodes
         candidates = await free(cluster, followers, avoid)
         note = "" if leader else _no_leader_note(cluster)

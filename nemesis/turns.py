@@ -89,6 +89,7 @@ class Turns:
         nodes:  how many nodes the pair visits in a row
         """
         turns = []
+        # Draw each of the two faults again and again, until it suits the pair.
         for index, kind in enumerate((pair.first, pair.second)):
             turn = self.next(kind, long=long[index])
             for _ in range(_MAX_DRAWS - 1):
@@ -97,17 +98,16 @@ class Turns:
                 turn = self.next(kind, long=long[index])
             turns.append(turn)
 
-        # Few drawn clock jumps go back, and fewer still by the right amount. So if a restart or a partition follows a
-        # jump on the same node, the pair's first jumps are replaced with such a jump.
+        # A clock that is set back a few seconds is a good test for a restart, but few drawn jumps are like that. So if
+        # a restart or a partition follows a jump on the same node, the pair's first `nodes` jumps are replaced by one.
         first_step = turns[0].inject
         takes_same_node_away = pair.on == SAME and takes_away(declared(faults[1]))
         is_jump = first_step.target.startswith(JUMP)
         if takes_same_node_away and is_jump and self._pairs_with_clock_set_back.count(pair) < nodes:
             self._pairs_with_clock_set_back.append(pair)
             options = {**first_step.options, "jump_ms": -self._rng.randint(*BACK_MS)}
-            jump_back = replace(
-                first_step, target=f"{JUMP}leader", options=options
-            )  # the leader holds the leases
+            # The jump hits the leader, because the leader holds the leases.
+            jump_back = replace(first_step, target=f"{JUMP}leader", options=options)
             turns[0] = replace(turns[0], inject=jump_back, earliest_s=PAST_S)
         return turns
 

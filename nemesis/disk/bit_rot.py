@@ -52,7 +52,8 @@ class BitRot(BaseNemesis):
         return steps(self.name, first, windows, targets, lambda: {"pick": draw_pick(rng)})
 
     async def inject(self, cluster: CanDamage, step: Step) -> Evidence:
-        # A role of one or two nodes has no minority, so there the bit is flipped back.
+        """Damage a node's files, either permanently, or by a flipped bit that the heal flips back."""
+        # Permanent damage may hit only a minority. A role of one or two nodes has none, so its bit is flipped back.
         if step.target in lasting_rot.WEIGHTS and lasting_rot.has_minority(cluster, step.aim):
             return await lasting_rot.inject(cluster, step)
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
@@ -61,6 +62,7 @@ class BitRot(BaseNemesis):
         (node,) = chosen.nodes
 
         active_faults = in_force(cluster)
+        # This placeholder stays if `rot` raises an error, so that the heal still finds the node and restores it.
         active_faults.injected[step.number] = conclude([node], {}, ["the fault was not complete"], "")
         active_faults.silence([node], "down")
         flip_facts = await cluster.rot(node, step.options["pick"])
@@ -85,13 +87,13 @@ class BitRot(BaseNemesis):
         fault: Evidence | Damage | None = active_faults.injected.get(step.number)
         if fault is None:
             return never_injected()
-        if isinstance(fault, Damage):
+        if isinstance(fault, Damage):  # The damage is permanent.
             return await lasting_rot.heal(cluster, step, fault)
 
         (node,) = fault.nodes
-        restored = await cluster.unrot(node)
+        restored = await cluster.unrot(node)  # This kills the node, and flips the bit back.
         started = await cluster.start_nodes([node])
-        active_faults.hear([node], "down")
+        active_faults.hear([node], "down")  # The node no longer counts as down.
         del active_faults.injected[step.number]
         return _conclude(fault, {"restored": restored, "started": started})
 

@@ -104,7 +104,8 @@ class CrashPoint(BaseNemesis):
     def series(self, cluster: CanCrashAtPoints, step: Step) -> Iterator[Step]:
         """Yield an endless series of crashes that covers all phases, such as load, recovery and shutdown.
 
-        If the step names a crash point, use only the step's phase.
+        If the step names a crash point, use only the step's phase. A torn power failure lets a part of the unsynced
+        data survive.
         """
         rng = Random(step.options["pick"])
         for number in itertools.count():

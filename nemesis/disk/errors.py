@@ -72,14 +72,16 @@ class Disk(BaseNemesis):
         return [] if target == "slow" else ["times"]
 
     async def inject(self, cluster: _HasDisks, step: Step) -> Evidence:
+        """Choose a node, and inject the disk fault that the step's target names."""
         chosen = await choose_nodes(cluster, step.options["of"], step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes
 
         active_faults = in_force(cluster)
+        # This placeholder stays if the injection raises an error, so that the heal still finds the node.
         active_faults.injected[step.number] = incomplete([node])
-        if step.target != "slow":
+        if step.target != "slow":  # The other faults may end the node, so it counts as down until the heal.
             active_faults.silence([node], "down")
         injectors: dict[str, Inject] = {
             "slow": _slow,
@@ -94,6 +96,7 @@ class Disk(BaseNemesis):
         return evidence
 
     async def undo(self, cluster: _HasDisks, step: Step, begun: Evidence) -> Evidence:
+        """Repair the disk, and start the node again unless it was only slow. `begun` is the evidence of the inject."""
         active_faults = in_force(cluster)
         (node,) = begun.nodes
         # After errors, many systems wait for their operator to start them again.
@@ -102,11 +105,12 @@ class Disk(BaseNemesis):
 
         if step.target == "slow":
             evidence = _was_slow(begun, mended)
-        elif killed:
+        elif killed:  # "errors" or "full"
             started = await cluster.start_nodes([node])
             active_faults.hear([node], "down")
             evidence = _was_refused(step, begun, killed, mended, started)
         else:  # "fail" or "flip": the node has been down since the inject
+            # The frame is the record in which a bit was flipped. Only "flip" has one.
             frame = begun.facts.get("flipped", {}).get(node, {}).get("frame")
             if frame is not None:
                 await cluster.restore_disk(node, frame)
@@ -166,10 +170,13 @@ async def _fail(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, li
 
 
 async def _flip(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, list[str], str]:
-    """Kill a node and flip a bit in its log or snapshot. The fault is proven if the node then refuses to start."""
+    """Kill a node and flip a bit in its log or snapshot. The fault is proven if the node then refuses to start.
+
+    Return (the facts, the complaints about what is not proven, the proof as a sentence).
+    """
     killed = await cluster.kill([node], lose_unsynced=False)
     flipped = await cluster.flip_bit(node, step.options["pick"])
-    frame = flipped.get(node, {}).get("frame")
+    frame = flipped.get(node, {}).get("frame")  # the line number of the changed record
     facts = {"ended": killed, "flipped": flipped}
     if frame is None:
         return facts, [f"{node} had no synced record to change"], ""

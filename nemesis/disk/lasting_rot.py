@@ -81,14 +81,17 @@ async def inject(cluster: CanDamage, step: Step) -> Evidence:
     """
     active_faults = in_force(cluster)
     pick = step.options["pick"]
-    damage_kind, _, lead_suffix = step.target.partition("-")
+    damage_kind, _, lead_suffix = step.target.partition("-")  # "flip-lead" gives "flip" and "lead"
     leader = await find_leader(cluster)
     candidate_nodes = candidates(cluster, step.aim)
     if candidate_nodes:
-        candidate_nodes = await free(cluster, candidate_nodes)
+        candidate_nodes = await free(
+            cluster, candidate_nodes
+        )  # those that no other fault has paused or ended
     if not candidate_nodes:
         return no_target(step.target, "only a minority may be damaged")
     (node,) = drawn(candidate_nodes, pick, 1)
+    # This evidence is a placeholder. It stays if a step below raises an error, so that the heal still finds the node.
     fault = Damage(node, conclude([node], {}, ["the fault was not complete"], ""))
     active_faults.injected[step.number] = fault
     active_faults.silence([node], "down")
@@ -110,11 +113,12 @@ async def inject(cluster: CanDamage, step: Step) -> Evidence:
         exit_facts = await cluster.kill([node], lose_unsynced=False)
     else:
         exit_facts = await cluster.stop_nodes([node])
-    if fault.down:
+    if fault.down:  # Now the peers that are up to date go down too.
         await cluster.kill(fault.down[minority_size:], lose_unsynced=False)
 
     complaints = not_gone(exit_facts, [node])
     damage = {} if complaints else await cluster.damage(node, damage_kind, seed)
+    # The first peers in `down` have fallen behind. With the damaged node, they make a bare majority.
     fault.begun = fault.down[: len(peers) // 2]
     await cluster.begin_nodes([node, *fault.begun])
     active_faults.hear(fault.begun, "down")
@@ -138,6 +142,7 @@ async def heal(cluster: CanDamage, step: Step, fault: Damage) -> Evidence:
     """
     active_faults = in_force(cluster)
     node = fault.node
+    # Find out whether the damaged node has become the leader, and then let the bare majority serve for a while.
     has_led = False
     if "elections" in cluster.capabilities:
         election = await cluster.elected(0, SERVE_S)
@@ -147,10 +152,12 @@ async def heal(cluster: CanDamage, step: Step, fault: Damage) -> Evidence:
     await asyncio.sleep(SERVE_S)
 
     still_down = [peer for peer in fault.down if peer not in fault.begun]
+    # The peers that `inject` has started are included, to wait until they are ready, unless another fault has hit them.
     nodes_to_start = still_down + [peer for peer in fault.begun if peer not in active_faults.silenced]
     if nodes_to_start:
         await cluster.start_nodes(nodes_to_start)
     active_faults.hear(still_down, "down")
+    # This waits for the damaged node. If the node refuses to start, it undoes the damage and starts the node again.
     reaction = await cluster.keep_damage(node)
     if reaction["runs"]:
         active_faults.hear([node], "down")

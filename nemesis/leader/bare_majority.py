@@ -70,7 +70,7 @@ class BareMajority(BaseNemesis):
 
         # Isolate the leader until another node has replaced it.
         links = links_of(old_leader, all_nodes)
-        _, old_term = await cluster.elected(0, 0.0) or (None, 0)
+        _, old_term = await cluster.elected(0, 0.0) or (None, 0)  # the current term, without waiting
         active_faults.sever(links)
         await cluster.cut(links, "packets")
         new_leader, _ = await cluster.elected(old_term, ELECTED_WITHIN_S) or (None, 0)
@@ -78,11 +78,13 @@ class BareMajority(BaseNemesis):
         # Nodes that another fault has ended are started by that fault's heal.
         victims = tuple(node for node in all_nodes if active_faults.silenced.get(node) != "down")
         active_faults.silence(victims, "down")
+        # This evidence is a placeholder. It stays if a step below raises an error, so that the heal starts the nodes.
         active_faults.injected[step.number] = _Down(incomplete(all_nodes), victims)
         killed = await cluster.kill(victims, lose_unsynced=False)
         active_faults.mend(links)
         mended = await cluster.mend(links)
 
+        # Restart a bare majority that includes both leaders, whose logs differ. The other nodes stay down.
         quorum = len(all_nodes) // 2 + 1
         majority = _bare_majority(victims, quorum, (old_leader, new_leader), step.options["pick"])
         started = await cluster.start_nodes(majority)

@@ -87,7 +87,10 @@ def _options(rng: Random) -> dict[str, int]:
 
 
 async def _follow(cluster: CanChurn, step: Step, churn: _Churn, first_cut: asyncio.Event) -> None:
-    """Isolate each newly elected leader, for the duration given in the step's options."""
+    """Isolate each newly elected leader, for the duration given in the step's options. Run until cancelled.
+
+    first_cut: is set when the first leader has been isolated
+    """
     after_s = step.options["after_ms"] / 1e3
     for_s = step.options["for_ms"] / 1e3
     term = 0
@@ -99,6 +102,7 @@ async def _follow(cluster: CanChurn, step: Step, churn: _Churn, first_cut: async
         await asyncio.sleep(after_s)
         links = links_of(node, cluster.nodes)
         churn.cuts[term] = links
+        # `_mend_cut` fills in the proof later. "shown" means that the user's proof commands have confirmed the cut.
         churn.cut_off.append({"node": node, "term": term, "held_bytes": 0, "shown": False})
         in_force(cluster).sever(links)
         churn.cut_tasks.append(asyncio.create_task(_cut_for(cluster, churn, term, for_s)))

@@ -92,11 +92,14 @@ class Deposed(BaseNemesis):
 
         # Isolate the leader until another node has replaced it.
         links = links_of(old_leader, cluster.nodes)
+        # This evidence is a placeholder. It stays if a step below raises an error, so that the heal restores the links.
         state = _Deposed(incomplete([old_leader]), links)
         active_faults.injected[step.number] = state
         active_faults.sever(links)
-        list_silenced = active_faults.watch()
-        _, old_term = await cluster.elected(0, 0.0) or (None, 0)
+        list_silenced = (
+            active_faults.watch()
+        )  # lists the nodes that are paused or down at any time from now on
+        _, old_term = await cluster.elected(0, 0.0) or (None, 0)  # the current term, without waiting
         await cluster.cut(links, "packets")
         election = await cluster.elected(old_term, ELECTED_WITHIN_S)
         new_leader = old_leader

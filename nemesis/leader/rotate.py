@@ -80,6 +80,7 @@ class Rotate(BaseNemesis):
                 step.target, "it needs a leader with two replicas, and all nodes up"
             )
             return rotation.evidence
+        # The majorities are taken from a ring. The leader comes last, so that the first majority lacks it.
         Random(step.options["pick"]).shuffle(followers)
         ring = [*followers, *chosen.nodes]
         rotation.ring = ring
@@ -94,7 +95,7 @@ class Rotate(BaseNemesis):
             # The first majority just keeps running. Each later one starts after all nodes have been killed.
             is_first = turn == 0
             victims = [node for node in rotation.running_nodes if not (is_first and node in majority)]
-            rotation.running_nodes = ()
+            rotation.running_nodes = ()  # If the inject is cancelled from here on, the heal restarts all nodes.
             active_faults.silence(victims, "down")
             killed = await cluster.kill(victims, lose_unsynced=False)
             complaints += not_gone(killed, victims)
@@ -111,7 +112,9 @@ class Rotate(BaseNemesis):
                 break
             served_majorities.append(" and ".join(majority))
 
-        if len(served_majorities) < 2:
+        if (
+            len(served_majorities) < 2
+        ):  # Only a second majority shows that the shared node has remembered everything.
             complaints.append(f"{' and '.join(rotation.running_nodes)} did not serve alone")
         proof = f"served alone, with kills in between: {', then '.join(served_majorities)}"
         rotation.evidence = conclude(

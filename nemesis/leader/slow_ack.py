@@ -96,7 +96,7 @@ class SlowAck(BaseNemesis):
         held = _Held(node, chosen.note, inbound_links, outbound_links)
         in_force(cluster).injected[step.number] = held
 
-        _, old_term = await cluster.elected(0, 0.0) or (None, 0)
+        _, old_term = await cluster.elected(0, 0.0) or (None, 0)  # the current term, without waiting
         await cluster.hold(inbound_links, ACKNOWLEDGEMENTS)
         await asyncio.sleep(step.options["before_ms"] / 1e3)
         if step.target == "isolated":

@@ -80,14 +80,17 @@ class Latency(BaseNemesis):
         }
 
     async def inject(self, cluster: CanDelay, step: Step) -> Evidence:
+        """Delay the step's links. The fault is proven if round trips grow, and the system's traffic is delayed."""
         nodes, links, note = await _select(cluster, step)
         if not links:
             return no_target(step.target, note)
         active_faults = in_force(cluster)
+        # This evidence is a placeholder. It stays if `delay` raises an error, so that the heal still ends the delay.
         active_faults.injected[step.number] = _Delay(links, conclude(nodes, {}, ["the delay failed"], ""))
 
         extra_ms = step.options["extra_ms"]
         jitter_ms = step.options["jitter_ms"]
+        # Watch for other faults during the measurement, since a round trip cannot pass a stopped node or a cut link.
         list_silenced = active_faults.watch()
         list_cut_links = active_faults.watch_cuts()
         facts = await cluster.delay(links, extra_ms, jitter_ms)

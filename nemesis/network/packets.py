@@ -132,7 +132,7 @@ async def _select(cluster: CanShape, step: Step) -> _Selection:
 
     Depending on the target, these are all links, the links of one node or of the leader, or one link of the leader.
     """
-    if step.links:
+    if step.links:  # A scripted test has named the links.
         return _Selection(ends_of(step.links), step.links, "")
     all_nodes = tuple(cluster.nodes)
     pick = step.options["pick"]

@@ -102,11 +102,12 @@ class Partition(BaseNemesis):
     options = {"pick": PICK, "of": ("leader", "one"), "cannot": ("speak", "hear")}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
+        """Draw the steps, with the targets that the cluster supports. Numbers begin at `first`."""
         windows = bursts(
             rng, setting.time_limit_s, LENGTHS, shortest_s=SHORTEST_S, fail_over=setting.fail_over
         )
         capabilities = set(setting.can)
-        if len(setting.nodes) < MIN_NODES:
+        if len(setting.nodes) < MIN_NODES:  # The targets "halves", "bridge" and "ring" need that many nodes.
             capabilities.discard("split")
         weights = {
             target: weight
@@ -167,6 +168,7 @@ async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:
 
     def is_usable(cut: _Cut) -> bool:
         is_in_use = any(src not in silenced and silenced.get(dst) != "down" for src, dst in cut.links)
+        # Waiting does not help if a scripted test has named the links, or if the target has matched none.
         return is_in_use or bool(step.links) or not cut.links
 
     return await until(
@@ -181,7 +183,7 @@ async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:
 async def _select(cluster: CanCut, step: Step) -> _Cut:
     """Choose the links to cut: one direction for one-way targets, else both."""
     kind: CutKind = "refused" if step.target.endswith("refused") else "packets"
-    if step.links:
+    if step.links:  # A scripted test has named the links.
         return _Cut(ends_of(step.links), step.links, kind)
     all_nodes = tuple(cluster.nodes)
     pick = step.options["pick"]
@@ -198,6 +200,7 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
     chosen = await choose_nodes(cluster, node_target, pick, aim=step.aim)
     nodes = chosen.nodes
     if step.target in SPLITS and nodes:
+        # "halves", "bridge" and "ring" arrange the nodes in a random order that begins with the chosen node.
         members = aimed_nodes if len(aimed_nodes) >= MIN_NODES else all_nodes
         order = _shuffled(members, nodes[0], pick)
         affected_nodes = order[: len(order) // 2] if step.target == "halves" else order
@@ -206,7 +209,8 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
     peers = all_nodes
     if "clients" in step.target:
         peers = (CLIENT,)
-        # Only a user's system has a layout. Its clients may use only some of the nodes.
+        # Clients may use only some of the nodes. If the chosen node has none, choose one that has. Only a user's
+        # system has a layout, which says so.
         layout = getattr(cluster, "layout", None)
         nodes_with_clients = [node for node in aimed_nodes if layout is None or node in layout.served]
         if not set(nodes) <= set(nodes_with_clients):
@@ -242,6 +246,7 @@ async def _evidence(cluster: CanCut, step: Step, cut: _Cut, facts: Facts) -> Evi
     """
     silenced_nodes = cut.silenced()
     down_nodes = cut.down()
+    # A link may have nothing to hold back if its sender was paused or down, or if its receiver was down.
     may_be_quiet = [
         (src, dst)
         for src, dst in cut.links

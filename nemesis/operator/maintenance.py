@@ -108,6 +108,7 @@ class Maintenance(BaseNemesis):
             await asyncio.wait([background_action])
 
         actions = cluster.actions()
+        # A step that names no action takes the next one in turn.
         name = step.options["action"] or list(actions)[step.number % len(actions)]
         if name not in actions:
             message = f"the system has no action {name}; it has {', '.join(actions)}"
@@ -134,6 +135,7 @@ class Maintenance(BaseNemesis):
         active_faults.injected[step.number] = asyncio.create_task(
             _run(cluster, name, action, affected_nodes, restart)
         )
+        # Nothing is proven yet. The heal waits for the task, and returns the real evidence.
         return Evidence(False, affected_nodes, f"{name} has started", {"action": name})
 
     async def heal(self, cluster: CanMaintain, step: Step) -> Evidence:
@@ -160,9 +162,12 @@ async def _choose(
 ) -> dict[str, tuple[str, ...]]:
     """Choose the nodes for the action's parameters `leader` and `node`, if the action has them.
 
-    Do not wait for a suitable node, since waiting would delay other faults.
+    Return {parameter: a tuple with its node, or () if no node is suitable}. Do not wait for a suitable node, since
+    waiting would delay other faults.
+    roles: the roles that `node` may have; empty for any
     """
     leader = await cluster.leader() if "leader" in parameters else None
+    # `node` must be running, and must differ from `leader`.
     excluded_nodes = {*in_force(cluster).silenced, leader}
     if roles:
         excluded_nodes |= {node for node in cluster.nodes if cluster.roles[node] not in roles}
@@ -191,7 +196,8 @@ async def _run(
     except Exception as error:
         error_type = type(error).__name__
         reason = " ".join(f"{error_type}: {error}".split())[:200].removesuffix(":")
-        if cluster.is_refusal(error) or set(nodes) & set(restart.others(list_silenced())):
+        is_hit_by_other_fault = set(nodes) & set(restart.others(list_silenced()))
+        if cluster.is_refusal(error) or is_hit_by_other_fault:
             return Evidence(False, nodes, f"{name} did not succeed: {reason}", facts)
         # Name a line in the action's own function if possible, and otherwise the line that raised.
         frames = traceback.extract_tb(error.__traceback__)

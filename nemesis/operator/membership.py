@@ -75,8 +75,9 @@ class Membership(BaseNemesis):
     gap_s = GAP_S
 
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
+        """Remove a node from the cluster, once a majority can do without it."""
         active_faults = in_force(cluster)
-        chosen = Chosen((), NO_MAJORITY_NOTE)
+        chosen = Chosen((), NO_MAJORITY_NOTE)  # This empty choice stays if the wait times out.
         if await _wait(
             lambda: can_spare(cluster, step.aim) and bool(_majority(cluster)),
             what="a majority that can spare a node",
@@ -117,13 +118,14 @@ class Membership(BaseNemesis):
         disagreements = []
         for node_facts in (*removed.values(), *added.values()):
             disagreements.extend(node_facts.get("disagreements", ()))
-        # The lists of members are complete only after the last node has been added.
+        # The lists of members are complete only after the last node has been added, so only that node's facts count.
         last_added = dict(list(added.items())[-1:])
         complaints = not_replaced(removed, added, list(removed)) + _not_added(last_added, cluster.nodes)
         outcome = f"added again, without data; {_describe_members(last_added)}"
         evidence = ended(
             inject_evidence, {"added": added, "disagreements": disagreements}, complaints, outcome
         )
+        # If the nodes disagree about the members, no further fault may follow.
         return replace(evidence, is_last=bool(disagreements))
 
 
@@ -144,9 +146,10 @@ class MembershipInPartition(Membership):
     weights = {"minority": 1, "majority": 1}
 
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
+        """Cut the leader off with a minority, and ask one side to remove a node of the other side."""
         active_faults = in_force(cluster)
         pick = step.options["pick"]
-        chosen = Chosen((), NO_MAJORITY_NOTE)
+        chosen = Chosen((), NO_MAJORITY_NOTE)  # This empty choice stays if the wait times out.
         if await _wait(lambda: not (active_faults.silenced or active_faults.cut), what="other faults to end"):
             chosen = await choose_nodes(cluster, "leader", pick)
         if not chosen.nodes:
@@ -162,6 +165,7 @@ class MembershipInPartition(Membership):
         active_faults.sever(links)
         await cluster.cut(links, "packets")
 
+        # Remove the leader, which is in the minority, or else a node of the majority.
         (node,) = chosen.nodes if step.target == "minority" else drawn(majority, pick, 1)
         return await _remove_in_partition(cluster, fault, node, majority)
 
@@ -178,6 +182,7 @@ async def _remove_in_partition(
     refusals: dict[str, str] = {}  # {node to remove: why its removal was refused, or "" if it was accepted}
 
     async def request_removal(side: Sequence[str], leaving_node: str) -> bool:
+        """Ask the nodes of one side to remove a node, record their answer, and return whether they agreed."""
         if leaving_node not in fault.leaving:
             fault.leaving.append(leaving_node)
         refusals[leaving_node] = await cluster.ask_to_remove(leaving_node, side)
@@ -217,11 +222,12 @@ async def _end_partition(cluster: _CanSplit, fault: _PartitionedChange) -> Evide
         active_faults.mend(links)
         fault.cut = ()
         held_bytes = sum(count(facts, link, "held_bytes") for link in links)
+        # Any single link may have been idle, but at least one must have held something back.
         complaints = not_held(facts, links, may_be_quiet=links)
         evidence = ended(evidence, {"links": facts}, complaints, f"{held_bytes} bytes held back")
         fault.evidence = evidence
     await _wait(lambda: len(_majority(cluster)) == len(cluster.nodes), what="all partitions to end")
-    await asyncio.sleep(LINGERS_S)
+    await asyncio.sleep(LINGERS_S)  # A removed node still runs for a moment, so that the others hear from it.
     return evidence
 
 

@@ -113,6 +113,7 @@ class Restart:
             self._timeout.reschedule(self._loop.time() + self._timeout_s)
 
     async def _restart(self, node: str, kill: bool, while_down: Callable[[], object] | None) -> str:
+        """Stop or kill a node, start it again, and return a description. Raises NotRestarted if it stays down."""
         cluster = cast(CanKill, self._cluster)
         active_faults = in_force(self._cluster)
         if not await free(cluster, [node]):
@@ -128,10 +129,11 @@ class Restart:
             else:
                 exit_facts = await cluster.stop_nodes([node])
         except Exception:
-            active_faults.hear([node], "down")
+            active_faults.hear([node], "down")  # The node was not taken down after all.
             raise
 
         try:
+            # If the node serves a client during this span, the restart has missed the process that serves.
             active_faults.begin_span(self._step, [node], "dead" if kill else "stopped")
             await asyncio.sleep(DOWN_S)
             active_faults.end_span(self._step)  # while_down may start the program by itself

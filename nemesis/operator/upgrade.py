@@ -79,7 +79,7 @@ class Upgrade(BaseNemesis):
         self._nodes = nodes
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
-        """Spread the version changes evenly over the run, so that the last version also runs for a while."""
+        """Spread the version changes (moves) evenly over the run, so that the last version also runs for a while."""
         first_s = rng.uniform(*FIRST_S)
         available_s = setting.time_limit_s - CALM_AT_END_S - first_s
         moves = self._moves(self._nodes or len(setting.nodes), int(available_s / MOVE_S))
@@ -104,7 +104,7 @@ class Upgrade(BaseNemesis):
         max_moves: how many changes fit into the run. Every node is upgraded even if that needs more
         """
         upgrades_per_node = self._versions - 1
-        if self._can_downgrade is True:
+        if self._can_downgrade is True:  # All nodes go to the newest version and back, as often as fits.
             moves_one_way = node_count * upgrades_per_node
             round_trip = [NEXT] * moves_one_way + [PREVIOUS] * moves_one_way
             return round_trip * max(1, max_moves // len(round_trip))
@@ -112,8 +112,9 @@ class Upgrade(BaseNemesis):
         # With "while-mixed", a downgrade is allowed only while the upgrade is incomplete. So all nodes but
         # one are upgraded and rolled back as often as fits, before all nodes are upgraded for good.
         rolled_back_upgrade = []
-        if self._can_downgrade:
+        if self._can_downgrade:  # It is "while-mixed".
             rolled_back_upgrade = [NEXT] * (node_count - 1) + [PREVIOUS] * (node_count - 1)
+        # These moves are left for rollbacks in each upgrade. One rollback is planned even if it does not fit.
         spare_moves = max_moves // upgrades_per_node - node_count
         rollback_count = max(1, spare_moves // max(1, len(rolled_back_upgrade)))
         return (rolled_back_upgrade * rollback_count + [NEXT] * node_count) * upgrades_per_node
@@ -148,7 +149,7 @@ class Upgrade(BaseNemesis):
 
         evidence = await take_down(cluster, step, chosen, "stopped", stop)
         old_version = cluster.version(node)
-        if not chosen.nodes:
+        if not chosen.nodes:  # Another fault has kept the node, so it was not stopped, and keeps its version.
             return evidence
         versions = cluster.versions[node]
         new_version = versions[versions.index(old_version) + direction]
@@ -225,19 +226,21 @@ def _proof(old_version: str, new_version: str, before: Facts, after: Facts) -> t
 
     At least one of the two texts is empty.
     """
+    # What the node reports about itself decides first.
     for program, version, when in ((before, old_version, "before"), (after, new_version, "afterwards")):
         if program["reported"] is not None and not _names_version(program["reported"], version):
             return "", f"version_of said {program['reported']!r:.60} {when}"
     if after["reported"] is not None and after["reported"] != before["reported"]:
         return f"it reports {after['reported']:.60}", ""
 
-    # Files must have both gone and appeared, since a helper process may come or go at any time.
+    # Otherwise compare the checksums of the files that it runs. Files must have both gone and appeared, since a helper
+    # process may come or go at any time.
     old_paths = [path for checksum, path in before["code"].items() if checksum not in after["code"]]
     new_paths = [path for checksum, path in after["code"].items() if checksum not in before["code"]]
     if old_paths and new_paths:
         replaced = "its earlier content" if new_paths[0] in old_paths else old_paths[0]
         return f"it runs {new_paths[0]} in place of {replaced}", ""
-    if not (before["code"] and after["code"]):
+    if not (before["code"] and after["code"]):  # The files could not be read, so nothing is known.
         return "", ""
     file_names = ", ".join(PurePosixPath(path).name for path in list(after["code"].values())[:3])
     return "", f"it runs the same code as before ({file_names}); {REMEDY}"

@@ -79,6 +79,7 @@ class Wipe(BaseNemesis):
             return killed
         (node,) = killed.nodes
 
+        # This evidence is a placeholder. It stays if the wait or the deletion is interrupted.
         active_faults.injected[step.number] = ended(killed, {}, [f"the files of {node} were not deleted"], "")
         if await _is_served_without(cluster, killed.nodes):
             wiped = await cluster.wipe(node)
@@ -102,7 +103,7 @@ class Wipe(BaseNemesis):
         """
         (node,) = begun.nodes
         active_faults = in_force(cluster)
-        if "wiped" not in begun.facts:
+        if "wiped" not in begun.facts:  # The node has kept its files, so this is an ordinary start.
             await cluster.start_nodes([node])
             active_faults.hear([node], "down")
             return begun
@@ -133,6 +134,7 @@ async def _choose(cluster: CanWipe, step: Step) -> Chosen:
     active_faults = in_force(cluster)
 
     def can_lose_a_node() -> bool:
+        # No link may be cut, unless the step is aimed at one particular node.
         return can_spare(cluster, step.aim) and (not active_faults.cut or step.aim in cluster.nodes)
 
     if not await until(can_lose_a_node, FREE_DEADLINE_S, POLL_S, what="a majority that can spare a node"):
@@ -155,7 +157,9 @@ async def _is_served_without(cluster: CanWipe, down_nodes: Collection[str]) -> b
     within_s = SERVE_TIMEOUT_FACTOR * cluster.leader_deadline_s
 
     async def has_other_leader() -> bool:
-        return "elections" not in cluster.capabilities or await cluster.leader() not in (None, *down_nodes)
+        if "elections" not in cluster.capabilities:  # The system has no leaders to wait for.
+            return True
+        return await cluster.leader() not in (None, *down_nodes)
 
     has_leader: bool = await until(has_other_leader, within_s, POLL_S, what="another node to lead")
     if not has_leader:

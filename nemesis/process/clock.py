@@ -69,6 +69,7 @@ class Clock(BaseNemesis):
         return ["share" if target.startswith(JUMP) else "jump_ms", "period_ms"]
 
     async def inject(self, cluster: CanJump, step: Step) -> Evidence:
+        """Make the chosen node's clock flicker, jump or drift, as the step's target says."""
         _, _, node_target = step.target.rpartition("-")  # "leader" in "jump-leader"
         chosen = await choose_nodes(cluster, node_target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
@@ -100,18 +101,21 @@ class Clock(BaseNemesis):
         facts = await cluster.unskew(node)
 
         node_facts = facts.get(node, {})
-        reads = node_facts.get("reads")
+        reads = node_facts.get("reads")  # how often the node read its clock; None for a simulated node
         if reads == 0:
             complaints = [f"{node} did not read its clock while it was wrong"]
             return ended(inject_evidence, {"unskewed": facts}, complaints, "")
         is_strobe = step.target.startswith(STROBE)
+        # A flickering clock is proven only if the node has seen both times.
         if is_strobe and node_facts["true_reads"] in (0, reads):
             complaints = [f"{node} saw only the {'true' if node_facts['true_reads'] else 'wrong'} time"]
             return ended(inject_evidence, {"unskewed": facts}, complaints, "")
 
         share, jump_ms = _drift_and_jump(step)
         gained_ms = node_facts["gained_ms"]
-        expected_ms = jump_ms + node_facts["true_ms"] * share
+        expected_ms = (
+            jump_ms + node_facts["true_ms"] * share
+        )  # "true_ms" is the real time since the fault began.
         is_off = abs(gained_ms - expected_ms) > TOLERANCE * abs(expected_ms)
         complaints = [f"the clock gained {gained_ms:g} ms; expected {expected_ms:g} ms"] if is_off else []
         outcome = f"it gained {gained_ms:g} ms" if reads is None else f"{node} read it {reads:,} times"

@@ -80,16 +80,19 @@ async def take_down(
     if not nodes:
         return no_target(step.target, chosen.note)
     active_faults = in_force(cluster)
+    # This placeholder stays if `end` raises an error, so that the heal still finds the nodes and starts them.
     active_faults.injected[step.number] = conclude(
         nodes, {}, [f"the fault failed before the nodes were {how}"], ""
     )
     active_faults.silence(nodes, "down")
     facts = await end(nodes)
+    # From now until the heal, these nodes must serve no client.
     active_faults.begin_span(step.number, nodes, "dead" if how == "killed" else how)
 
     proof = f"{how}: {', '.join(nodes)}"
     if details := tell(facts):
         proof += f"; {details}"
+    # Only the simulator can lose unsynced data at a kill, and only it reports "lost_bytes" there.
     if step.options.get("lose_unsynced") and all("lost_bytes" in node_facts for node_facts in facts.values()):
         lost_bytes = sum(facts.get(node, {}).get("lost_bytes", 0) for node in nodes)
         proof += f", {lost_bytes} unsynced bytes lost"
@@ -112,11 +115,12 @@ async def start_again(cluster: _Starts, step: Step, how: str) -> Evidence:
 
 
 async def hold_still(cluster: _Pauses, step: Step, chosen: Chosen) -> Evidence:
-    """Pause the chosen nodes."""
+    """Pause the chosen nodes, record the fault as active, and return the evidence that they have stopped."""
     nodes = chosen.nodes
     if not nodes:
         return no_target(step.target, chosen.note)
     active_faults = in_force(cluster)
+    # This placeholder stays if `pause` raises an error, so that `let_go` still finds the nodes and resumes them.
     active_faults.injected[step.number] = conclude(nodes, {}, ["the pause failed"], "")
     active_faults.silence(nodes, "paused")
     facts = await cluster.pause(nodes)

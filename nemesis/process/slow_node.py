@@ -69,6 +69,7 @@ class SlowNode(BaseNemesis):
 
 
 def _evidence(chosen: Chosen, facts: Mapping[str, Facts]) -> Evidence:
+    """Return the fault's evidence. It is proven if the node ran in several time slices, but was mostly stopped."""
     (node,) = chosen.nodes
     node_facts = facts.get(node)
     if node_facts is None:

@@ -117,7 +117,7 @@ def _options(rng: Random, kind: str) -> dict[str, Any]:
 async def _cause_election(cluster: CanStir, step: Step, armed: _Armed) -> None:
     """Isolate the leader, or every node, so that nodes start elections, some at the same time."""
     links = links_among(cluster.nodes)
-    if step.options["stir"] == "leader":
+    if step.options["stir"] == "leader":  # This option says whose links are cut.
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         links = tuple(link for node in chosen.nodes for link in links_of(node, cluster.nodes))
     armed.links = links
@@ -144,6 +144,7 @@ def _evidence(cluster: CanStir, step: Step, facts: Facts) -> Evidence:
     kills: Sequence[Mapping[str, Any]] = facts["fired"]
     silenced = in_force(cluster).silenced
     nodes = list(dict.fromkeys(kill["node"] for kill in kills))
+    # A node that still has its old pid has not restarted. That is no complaint if another fault holds it down.
     complaints = [
         f"{kill['node']} did not start again"
         for kill in kills

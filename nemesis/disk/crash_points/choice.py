@@ -1,4 +1,8 @@
-"""Chooses the next crash point and the kind of crash. The least tried ones go first."""
+"""Chooses the next crash point and the kind of crash. The least tried ones go first.
+
+A crash point is a disk call such as "after rename dump.tmp". A phase is what the node is doing, such as serving the
+load or recovering. A lull is a period in which nodes crash only at rare points.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +54,7 @@ class Chooser:
     """
 
     def __init__(self, earlier: Iterable[Row] = ()) -> None:
+        """Start choosing. `earlier` holds the counts of earlier runs, so that this run continues where they ended."""
         self.run = Tally()
         self._all_runs = Tally(earlier)
         self.nodes: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
@@ -116,17 +121,20 @@ class Chooser:
         """Choose the crash points at which nodes should stop next.
 
         Draw one of the least tried points that nodes are expected to reach. Also accept any unexpected point that was
-        not tried more often than the drawn one.
+        not tried more often than the drawn one. A result without a point asks only for new or rare points.
+
+        harms: the kinds of crash whose tries count
         """
         self._recently_seen[phase].clear()
         tries = self._all_runs.tries(phase, harms)
         expected_points = sorted(self._expected_points.get(phase, ()))
+        # If no point is expected, all known points of the phase are compared instead.
         min_tries = min((tries[point] for point in expected_points or tries), default=0)
         all_were_tried = min_tries > 0
         skipped_points = {*expected_points, *(point for point in tries if tries[point] > min_tries)}
 
-        # A crash hides the calls that would have followed it, so a start or a shutdown may have unknown points.
-        # A recovery has none, because every heal lets one run to its end.
+        # A crash hides the calls that would have followed it, so a start or a shutdown may have unknown points. To find
+        # them, sometimes skip all known points. A recovery has none, because every heal lets one run to its end.
         if phase in self._unfinished_phases and all_were_tried and rng.random() < NEW_POINTS_SHARE:
             return WantedPoints("", tuple(tries), POINT_TIMEOUT_S)
 

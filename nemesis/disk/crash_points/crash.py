@@ -40,7 +40,8 @@ _OUTCOMES = {KILL: "killed", POWER: "without power", STALL: "stalled", ERROR: "I
 class Crash:
     """The state of one step, from the wait for its crash point to its heal.
 
-    harms: the kinds of crash to choose from if the step names none
+    harms:  the kinds of crash to choose from if the step names none
+    serves: waits until the system serves clients, and returns whether it does
     """
 
     def __init__(
@@ -63,7 +64,9 @@ class Crash:
             node for node in aimed_at(cluster, step.aim) if node not in self._active_faults.silenced
         ]
         self._candidates = running_nodes
-        if named_nodes:
+        if (
+            named_nodes
+        ):  # Only those nodes qualify that are named, or that would crash together with a named one.
             self._candidates = [node for node in running_nodes if named_nodes & set(self._crash_group(node))]
 
         self._nodes_at_point: list[str] = []
@@ -77,6 +80,7 @@ class Crash:
     async def approach(self, within_s: float) -> bool:
         """Wait for a crash point under load, without crashing a node yet. Return whether there is a fault to inject."""
         await look(self._cluster, self._chooser)
+        # In the other phases, `inject` restarts nodes to reach the point. Without candidates, it reports the miss.
         if self._phase != LOAD or not self._candidates:
             return True
         wish = self._wish()
@@ -115,12 +119,15 @@ class Crash:
     async def heal(self) -> Evidence:
         """Release or restart the affected nodes, wait until the system serves, and return the final evidence."""
         cluster = self._cluster
-        kind = self._kind if self._nodes_at_point else ""
+        kind = (
+            self._kind if self._nodes_at_point else ""
+        )  # If no node reached the point, nothing has crashed.
         await cluster.leave_points(self._candidates)
         if self._stopping:
             await self._stopping
 
-        # After an error, many systems wait for their operator to start them again.
+        # After an I/O error, many systems wait for their operator to start them again. After an inject that has failed
+        # halfway, the nodes' state is unknown. In both cases they are killed here, and restarted below.
         needs_restart = kind == ERROR or self._evidence is _INCOMPLETE
         if needs_restart:
             await cluster.kill(self._affected_nodes, lose_unsynced=False)
@@ -131,7 +138,8 @@ class Crash:
         if has_crashed or self._phase == SHUTDOWN:
             started_first = await self._start_majority()
         await cluster.launch(self._waiting_nodes)
-        refusals = await cluster.refusals(self._affected_nodes)
+        refusals = await cluster.refusals(self._affected_nodes)  # {node: why it did not come up}
+        # The nodes no longer count as paused or down. Those that have refused to start are marked again below.
         self._active_faults.hear(self._affected_nodes, "paused" if kind == STALL else "down")
         is_serving = await self._serves(self._timeout_s)
         if not refusals:
@@ -139,6 +147,7 @@ class Crash:
             refusals = await cluster.refusals(self._affected_nodes)
         self._active_faults.silence(list(refusals), "down")
 
+        # Count the disk calls of the heal under the phase that the nodes have just gone through.
         if has_crashed:
             await self._count_calls(RECOVERY)
         elif self._phase == SHUTDOWN:
@@ -154,16 +163,18 @@ class Crash:
                 outcome += f", {', '.join(started_first)} first"
         facts = {"first": started_first, "refused": refusals, "excused": tolerated_nodes}
         evidence = ended(self._evidence, facts, [], outcome)
+        # If a node stays down, no further fault may follow.
         return replace(evidence, is_last=bool(refusals))
 
     async def _tolerate_refusals(self, refusing_nodes: Collection[str], *, serves: bool) -> list[str]:
         """Return the nodes that refuse to start after their injected I/O error, which they are allowed to do.
 
-        Raises TimeoutError if the system does not serve without these nodes.
+        serves: whether the system serves clients. If it does not without these nodes, this raises TimeoutError
         """
         cluster = self._cluster
         tolerated_nodes = []
         if refusing_nodes:
+            # The list may be incomplete, since the wait for it ends at the first refusal. So ask about the others.
             for node in self._nodes_at_point:
                 if node in refusing_nodes or await cluster.refusals([node]):
                     tolerated_nodes.append(node)
@@ -202,7 +213,10 @@ class Crash:
         await look(self._cluster, self._chooser, phase, self._affected_nodes)
 
     async def _restart_to_point(self) -> None:
-        """Shut nodes down or restart them, until they reach the crash point."""
+        """Shut nodes down or restart them, until they reach a crash point of the step's phase.
+
+        The nodes that reach it stay blocked there, and are stored in `_nodes_at_point`.
+        """
         cluster = self._cluster
         wish = self._wish()
         nodes = self._draw_nodes_to_restart(wish)
@@ -273,7 +287,8 @@ class Crash:
     async def _settle_on_point(self, nodes: Sequence[str], wish: WantedPoints, held: dict[str, str]) -> None:
         """Choose one of the nodes that are held at a crash point, and wait for its replicas to reach the same point.
 
-        Disarm the crash points of all other nodes.
+        Disarm the crash points of all other nodes. If no node is held, record that the wanted point was missed.
+        held: {node: the point at which it is blocked}
         """
         cluster = self._cluster
         if not held:
@@ -320,7 +335,9 @@ class Crash:
         options = self._step.options
         kind = self._chooser.harm(self._phase, self._point, self._allowed_kinds, self._rng_for("harm"))
         self._kind = kind
-        if kind == STALL and self._phase == LOAD:
+        if (
+            kind == STALL and self._phase == LOAD
+        ):  # A stall under load does not touch the nodes that are not blocked.
             self._affected_nodes = self._nodes_at_point
         self._active_faults.silence(self._affected_nodes, "paused" if kind == STALL else "down")
         await self._count_calls(self._phase)
@@ -334,7 +351,9 @@ class Crash:
         if kind == ERROR:
             await cluster.leave_points(self._nodes_at_point, fail=True)
         elif kind != STALL:
+            # A kill or a power failure. First give the blocked program time to answer clients too early.
             await asyncio.sleep(HOLD_S)
+            # In a torn power failure, a part of the unsynced data survives. This seed chooses that part.
             torn_seed = round(options["pick"] * 1000) if options["torn"] else None
             if kind == POWER:
                 exit_facts = await cluster.cut_power(self._affected_nodes, torn_seed)
@@ -380,6 +399,7 @@ async def look(
 
     The calls of any other node are counted under load, or under recovery if another fault has restarted that node.
     """
+    # Get the nodes that were down since the last look, and start a new watch for the next look.
     restarted_nodes = chooser.restarted()
     chooser.restarted = in_force(cluster).watch("down")
     counts_by_node = await cluster.points_seen()
