@@ -338,9 +338,8 @@ def _defaults(nemesis: Nemesis, target: str) -> dict[str, Any]:
         if isinstance(choices, Range):
             if name in optional_names:
                 defaults[name] = choices.low
-        elif (
-            name in optional_names or choices[0] is False
-        ):  # The choices of a boolean option begin with False.
+        elif name in optional_names or choices[0] is False:
+            # The choices of a boolean option begin with False.
             defaults[name] = choices[0]
     return defaults
 

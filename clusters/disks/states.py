@@ -290,9 +290,8 @@ class Crashed:
             copies[node].content = content
             durable_content.copy_to(content)
             if file := outcome.files.get(durable_content):
-                content.resize(
-                    file.solid_bytes
-                )  # A truncation that has survived removes the durable bytes beyond.
+                # A truncation that has survived removes the durable bytes beyond.
+                content.resize(file.solid_bytes)
                 for sector, data in file.sectors.items():
                     content.write(sector * SECTOR_BYTES, data)
                 content.resize(file.size_bytes)
@@ -383,9 +382,8 @@ class Crashed:
         # Only one: a single write, without and with the journal up to it. Or only a prefix of the journal.
         for position in writes:
             yield State(start=position, end=position + 1, journal=0)
-            if (
-                journal_positions and journal_positions[0] <= position
-            ):  # Otherwise the journal makes no difference.
+            # The journal makes a difference only if it has an entry up to this write.
+            if journal_positions and journal_positions[0] <= position:
                 yield State(start=position, end=position + 1, journal=position + 1)
         for position in journal_positions:
             yield State(end=0, journal=position + 1)
@@ -563,9 +561,8 @@ def _apply_write(file: _File, write: Write, state: State, position: int) -> tupl
 
     # With the journal, the file grows up to the last sector that has arrived.
     has_all_sectors = len(sectors) == len(write.sectors)
-    if journaled and (
-        sectors or has_all_sectors
-    ):  # An append of zeros changes no sector, but still grows the file.
+    # An append of zeros changes no sector, but still grows the file.
+    if journaled and (sectors or has_all_sectors):
         end_sector = (write.end + SECTOR_BYTES - 1) // SECTOR_BYTES if has_all_sectors else sectors[-1] + 1
         file.size_bytes = max(file.size_bytes, min(write.size_after, end_sector * SECTOR_BYTES))
     is_whole = has_all_sectors and file.size_bytes >= min(write.end, write.size_after)

@@ -226,9 +226,8 @@ class Members(Roles):
 
         answers = await asyncio.gather(*map(ask, self.nodes), return_exceptions=True)
         for answer in answers:
-            if isinstance(
-                answer, MISTAKES
-            ):  # This is a bug in the user's method. Other errors mean no answer.
+            if isinstance(answer, MISTAKES):
+                # This is a bug in the user's method. Other errors mean no answer.
                 raise answer
         return {
             name: answer for name, answer in zip(self.nodes, answers, strict=True) if isinstance(answer, list)

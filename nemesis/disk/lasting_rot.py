@@ -85,9 +85,8 @@ async def inject(cluster: CanDamage, step: Step) -> Evidence:
     leader = await find_leader(cluster)
     candidate_nodes = candidates(cluster, step.aim)
     if candidate_nodes:
-        candidate_nodes = await free(
-            cluster, candidate_nodes
-        )  # those that no other fault has paused or ended
+        # Keep those that no other fault has paused or ended.
+        candidate_nodes = await free(cluster, candidate_nodes)
     if not candidate_nodes:
         return no_target(step.target, "only a minority may be damaged")
     (node,) = drawn(candidate_nodes, pick, 1)

@@ -96,9 +96,8 @@ class Deposed(BaseNemesis):
         state = _Deposed(incomplete([old_leader]), links)
         active_faults.injected[step.number] = state
         active_faults.sever(links)
-        list_silenced = (
-            active_faults.watch()
-        )  # lists the nodes that are paused or down at any time from now on
+        # This function lists the nodes that are paused or down at any time from now on.
+        list_silenced = active_faults.watch()
         _, old_term = await cluster.elected(0, 0.0) or (None, 0)  # the current term, without waiting
         await cluster.cut(links, "packets")
         election = await cluster.elected(old_term, ELECTED_WITHIN_S)

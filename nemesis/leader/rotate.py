@@ -112,9 +112,8 @@ class Rotate(BaseNemesis):
                 break
             served_majorities.append(" and ".join(majority))
 
-        if (
-            len(served_majorities) < 2
-        ):  # Only a second majority shows that the shared node has remembered everything.
+        if len(served_majorities) < 2:
+            # Only a second majority shows that the shared node has remembered everything.
             complaints.append(f"{' and '.join(rotation.running_nodes)} did not serve alone")
         proof = f"served alone, with kills in between: {', then '.join(served_majorities)}"
         rotation.evidence = conclude(

@@ -113,9 +113,8 @@ class Clock(BaseNemesis):
 
         share, jump_ms = _drift_and_jump(step)
         gained_ms = node_facts["gained_ms"]
-        expected_ms = (
-            jump_ms + node_facts["true_ms"] * share
-        )  # "true_ms" is the real time since the fault began.
+        # "true_ms" is the real time since the fault began.
+        expected_ms = jump_ms + node_facts["true_ms"] * share
         is_off = abs(gained_ms - expected_ms) > TOLERANCE * abs(expected_ms)
         complaints = [f"the clock gained {gained_ms:g} ms; expected {expected_ms:g} ms"] if is_off else []
         outcome = f"it gained {gained_ms:g} ms" if reads is None else f"{node} read it {reads:,} times"

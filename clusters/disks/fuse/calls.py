@@ -47,9 +47,8 @@ def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None
             return None  # The kernel writes mapped pages back, which it also does for a killed program.
     if op == Op.SETATTR:
         changed_attributes = protocol.SETATTR.unpack_from(body)[0]
-        if (
-            not changed_attributes & Set.SIZE
-        ):  # Of the changes of attributes, only a truncation is a crash point.
+        # Of the changes of attributes, only a truncation is a crash point.
+        if not changed_attributes & Set.SIZE:
             return None
     if op in (Op.SETXATTR, Op.REMOVEXATTR) and not xattrs.is_supported(op, body):
         return None

@@ -175,9 +175,8 @@ class SystemCluster(Members, Versions, HasPoints):
         parsers = {
             name: self._descriptions[name].parser for name in self.nodes if self._descriptions[name].parser
         }
-        if (
-            parsers and self.traps
-        ):  # Only a scripted test has traps, and only there do the proxies parse requests.
+        # Only a scripted test has traps, and only there do the proxies parse requests.
+        if parsers and self.traps:
             from crosswind.clusters.proxies.exchanges.packing import pack
             from crosswind.clusters.proxies.exchanges.parser import Parser
 

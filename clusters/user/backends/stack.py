@@ -459,9 +459,8 @@ class StackCluster(SystemCluster):
             return {"pid": self._pids[name], "was_pid": self._pids[name]}
         await self.logs.read([name], ended=True)  # A start may overwrite the logs.
         self._ordered_to_end.discard(name)
-        self._outputs[name].begin(
-            self._outputs[name].sizes()
-        )  # The output of earlier starts no longer counts.
+        # The output of earlier starts no longer counts.
+        self._outputs[name].begin(self._outputs[name].sizes())
         self._starting.add(name)
 
         await self._ask("starting", name=name)

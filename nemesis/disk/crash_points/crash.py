@@ -64,9 +64,8 @@ class Crash:
             node for node in aimed_at(cluster, step.aim) if node not in self._active_faults.silenced
         ]
         self._candidates = running_nodes
-        if (
-            named_nodes
-        ):  # Only those nodes qualify that are named, or that would crash together with a named one.
+        # Only those nodes qualify that are named, or that would crash together with a named one.
+        if named_nodes:
             self._candidates = [node for node in running_nodes if named_nodes & set(self._crash_group(node))]
 
         self._nodes_at_point: list[str] = []
@@ -119,9 +118,8 @@ class Crash:
     async def heal(self) -> Evidence:
         """Release or restart the affected nodes, wait until the system serves, and return the final evidence."""
         cluster = self._cluster
-        kind = (
-            self._kind if self._nodes_at_point else ""
-        )  # If no node reached the point, nothing has crashed.
+        # If no node reached the point, nothing has crashed.
+        kind = self._kind if self._nodes_at_point else ""
         await cluster.leave_points(self._candidates)
         if self._stopping:
             await self._stopping
@@ -335,9 +333,8 @@ class Crash:
         options = self._step.options
         kind = self._chooser.harm(self._phase, self._point, self._allowed_kinds, self._rng_for("harm"))
         self._kind = kind
-        if (
-            kind == STALL and self._phase == LOAD
-        ):  # A stall under load does not touch the nodes that are not blocked.
+        # A stall under load does not touch the nodes that are not blocked.
+        if kind == STALL and self._phase == LOAD:
             self._affected_nodes = self._nodes_at_point
         self._active_faults.silence(self._affected_nodes, "paused" if kind == STALL else "down")
         await self._count_calls(self._phase)
