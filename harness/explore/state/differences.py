@@ -8,15 +8,29 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from itertools import zip_longest
 from typing import Literal
+from urllib.parse import unquote
 
-from crosswind.harness.explore.state.masks import TIME, Fact, Leaf, View, leaves, without_tokens, written
+from crosswind.harness.explore.state.masks import (
+    LONG_IN_URL,
+    TIME,
+    Fact,
+    Leaf,
+    View,
+    leaves,
+    without_tokens,
+    written,
+)
 from crosswind.reports.secrets import HIDDEN, hide, is_secret_field, is_secret_table
 from crosswind.reports.words import shorten
 
 _PASSWORD_HASH = re.compile(r"\$\w[\w-]*\$\S+|\b(?:pbkdf2|argon2|scrypt|bcrypt|md5|sha\d+)\w*[$:]\S+")
 _MAX_SHOWN_VALUES = 16
 _MAX_VALUE_LENGTH = 60
+# Only so much of a value is searched for secrets, and can be shown. It covers the texts of files, objects and mails.
+_MAX_REDACTED_LENGTH = 100_000
 _MAX_COMPARED_PAIRS = 10_000
+# Parts of a URL that would look like a token with what follows: a port before a path, and a name before a time.
+_URL_SEPARATOR = re.compile(r"((?<=://)[\w.-]+:\d{1,5}(?=/)|(?<=[?&])[A-Za-z_-]+=(?=\d{10}(?![\w+/=%-])))")
 # {a kind of store: the columns that earlier releases did not read}
 _LATER_COLUMNS = {"smtp": ("headers", "links", "attached", "more_text"), "file": ("mode", "owner")}
 _FIELD = re.compile(r"[^\W\d]+(?:-[^\W\d]+)*")
@@ -175,7 +189,7 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
     """Format a row change as one line without secrets, such as "update id=1, balance=90 (was 100)".
 
     first: the columns or JSON paths to show first
-    beside: long values are shown where they differ from this row's
+    beside: long values are shown where they differ from this row's, outside the masked parts
     """
     change = fact.change
     other_row = dict(leaves(beside.change.new)) if beside else {}
@@ -202,9 +216,14 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
         old_text = _redacted(fact.table, path, old_leaf)
         # A long value is cut around its first difference from the row `beside`, or else from its own old value.
         other_text = _redacted(fact.table, path, other_row.get(path, old_leaf))
-        text = f"{shorten(without_tokens(path, HIDDEN))}={_excerpt(new_text, other_text)}"
+        excerpt = _masked_excerpt(fact, path, new_text, other_text)
+        is_compared = without_tokens(path) in first and path in other_row and other_row[path] != new_leaf
+        is_long = len(new_text) > _MAX_VALUE_LENGTH
+        if is_compared and is_long and excerpt == _masked_excerpt(fact, path, other_text, new_text):
+            excerpt += " (differs in a hidden part)"
+        text = f"{shorten(without_tokens(path, HIDDEN))}={excerpt}"
         if is_update and old_leaf != new_leaf:
-            texts.append(f"{text} (was {_excerpt(old_text, new_text)})")
+            texts.append(f"{text} (was {_masked_excerpt(fact, path, old_text, new_text)})")
         elif is_update and is_key_column(path, new_leaf):
             texts.insert(0, text)
         elif not is_update or without_tokens(path) in first:
@@ -212,6 +231,19 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
 
     more = f", and {len(texts) - _MAX_SHOWN_VALUES} more" if len(texts) > _MAX_SHOWN_VALUES else ""
     return f"{'update' if is_update else fact.kind} {', '.join(texts[:_MAX_SHOWN_VALUES])}{more}"
+
+
+def _masked_excerpt(fact: Fact, path: str, text: str, other: str) -> str:
+    """Shorten a value so that its first difference outside the masks stays visible.
+
+    Both texts must be without secrets already, because a secret that is partly masked cannot be recognized.
+    """
+    if max(len(text), len(other)) > _MAX_VALUE_LENGTH:
+        masked_text = fact.masked(path, text)
+        masked_other = fact.masked(path, other)
+        if masked_text != masked_other:
+            return _excerpt(masked_text, masked_other)
+    return _excerpt(text, other)
 
 
 def _excerpt(text: str, other: str) -> str:
@@ -240,8 +272,20 @@ def _redacted(table: str, path: str, leaf: Leaf) -> str:
             path = table.partition(":")[2] if path == "string" else path.removeprefix("hash.")
         if is_secret_field(path, leaf, table):
             return HIDDEN
-        leaf = without_tokens(_PASSWORD_HASH.sub(HIDDEN, hide(leaf[:10_000])), HIDDEN)
+        leaf = _hide_tokens(_PASSWORD_HASH.sub(HIDDEN, hide(leaf[:_MAX_REDACTED_LENGTH])))
     return leaf
+
+
+def _hide_tokens(text: str) -> str:
+    """Hide random tokens, also those that are escaped for a URL."""
+
+    def hide_escaped(word: re.Match[str]) -> str:
+        decoded = unquote(word[0])
+        hidden = without_tokens(decoded, HIDDEN)
+        return word[0] if hidden == decoded else hidden
+
+    parts = _URL_SEPARATOR.split(text)
+    return "".join(without_tokens(LONG_IN_URL.sub(hide_escaped, part), HIDDEN) for part in parts)
 
 
 def _differing_paths(one: Fact, other: Fact) -> tuple[str, ...]:

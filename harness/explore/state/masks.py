@@ -22,6 +22,9 @@ TIME = re.compile(
 _UUID = re.compile(r"[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}", re.IGNORECASE)
 _NUMBER = re.compile(r"(?:(?<!\w)-|(?<![^\W_]))\d+(?:\.\d+)?(?:[eE][-+]?\d+)?(?![^\W_])")
 _LONG = re.compile(r"[\w+/=-]{16,}", re.ASCII)
+# A long word as a URL spells it. A random signature has an escaped "+" or "/" in some runs, and none in others.
+LONG_IN_URL = re.compile(r"(?:[\w+/=~-]|%2[BF]|%3D|%7E){16,}", re.ASCII | re.IGNORECASE)
+_PARAMETER = re.compile(r"""(?P<name>[?&](?:amp;)?[\w.-]+=)(?P<value>[^\s&#"'<>]+)""")
 _WORDS = re.compile(r"(?:[A-Z]?[a-z]{2,}+|[A-Z]{2,}+(?![a-z])|[-_/=]|(?<=[-_/=])\w{1,6}+(?![^\W_]))+")
 _FIRST_WORDS = re.compile(r"(?:[a-z]{3,}[-_/=])*")
 _FRACTION = re.compile(r"\.\d*[1-9]|^\d{10}0*[1-9]")
@@ -45,6 +48,7 @@ class Fact:
     kind:   "touch" means an update that changes only timestamps
     values: (path, masked text) for each value of a new row, or for each value that an update changed
     renewed: the same for the times that an update has only moved forward, to about now or within their day
+    masks:  what has masked the values
     """
 
     table: str
@@ -53,6 +57,13 @@ class Fact:
     values: tuple[tuple[str, Leaf], ...] = field(repr=False)
     change: Change = field(compare=False, repr=False)
     renewed: tuple[tuple[str, Leaf], ...] = field(default=(), repr=False)
+    masks: Masks | None = field(default=None, compare=False, repr=False)
+
+    def masked(self, raw_path: str, text: str) -> str:
+        """Mask a text like the value at one of this row's paths."""
+        if self.masks is None:
+            return text
+        return self.masks.masked_value(self.table, self.key, raw_path, text)
 
     def without(self, paths: Collection[str]) -> Fact | None:
         """Return the fact without these paths, or None if nothing is left of an update."""
@@ -63,7 +74,7 @@ class Fact:
         kind = "touch" if self.kind == "update" and not values else self.kind
         if kind == "touch" and not renewed:
             return None
-        return Fact(self.table, kind, self.key, values, self.change, renewed)
+        return Fact(self.table, kind, self.key, values, self.change, renewed, self.masks)
 
 
 View = Counter[Fact]
@@ -78,6 +89,8 @@ class Masks:
     def __init__(self) -> None:
         # {(table, key, path): how much of its value is masked}. The default is `_TIMES`.
         self._levels: dict[tuple[str, str, str], int] = {}
+        # {(table, key, path): {a parameter of the URLs in its value: how much of that parameter is masked}}
+        self._parameter_levels: dict[tuple[str, str, str], dict[str, int]] = {}
         self._numbered_tables: set[str] = set()  # tables with JSON whose names are ids
         # {(table, the path of a JSON object that has random names): its other names}
         self._fixed_names: dict[tuple[str, str], set[str]] = {}
@@ -104,6 +117,7 @@ class Masks:
         """
         self._learn_numbered_tables(states)
         self._learn_names(states)
+        self._learn_parameters(states)
         for level in (_TIMES, _NUMBERS, _TOKENS):
             views = list(map(self.view, states))
             if all(view.items() == views[0].items() for view in views):
@@ -124,6 +138,32 @@ class Masks:
                 if varies and self._levels.get(location, _TIMES) == level:
                     self._levels[location] = level + 1
                     self._views.clear()
+
+    def _learn_parameters(self, states: Sequence[State]) -> None:
+        """Mask each varying parameter of a URL by itself, so that a signature does not hide where its link leads."""
+        # {((table, key, path), the name of a parameter): for each run, its values}
+        parameters: dict[tuple[tuple[str, str, str], str], list[list[str]]] = defaultdict(
+            lambda: [[] for _ in states]
+        )
+        for run, state in enumerate(states):
+            for change in state:
+                key = "" if change.old is None else change.key
+                _, new_values = written(change)
+                for raw_path, leaf in new_values.items():
+                    for name, value in _PARAMETER.findall(leaf or ""):
+                        location = change.table, key, self._masked_path(change.table, raw_path)
+                        parameters[location, name][run].append(value)
+
+        for (location, name), values_by_run in parameters.items():
+            learned_level = self._parameter_levels.get(location, {}).get(name, _TIMES)
+            for level in range(learned_level, _ALL):
+                masked_by_run = [
+                    Counter(self._mask_text(value, level) for value in values) for values in values_by_run
+                ]
+                if not any(_values_vary(values, masked_by_run[0]) for values in masked_by_run):
+                    break
+                self._parameter_levels.setdefault(location, {})[name] = level + 1
+                self._views.clear()
 
     def _learn_numbered_tables(self, states: Sequence[State]) -> None:
         """Learn the tables in which each run has equally many paths, but with other numbers in them."""
@@ -207,11 +247,12 @@ class Masks:
         return view
 
     def varies(self, fact: Fact, path: str) -> bool:
-        return (fact.table, fact.key, path) in self._levels
+        location = fact.table, fact.key, path
+        return location in self._levels or location in self._parameter_levels
 
     def listed(self) -> list[str]:
         """Return the columns and paths that are masked."""
-        names = {f"{table}.{path}" for table, _, path in self._levels}
+        names = {f"{table}.{path}" for table, _, path in (*self._levels, *self._parameter_levels)}
         names |= {f"{table}.{path}" for table, path in self._unsteady}
         names |= {f"{table}.{path}.*" for table, path in self._fixed_names}
         return sorted(names)
@@ -220,6 +261,7 @@ class Masks:
         """Return a number that grows whenever more is masked."""
         return (
             sum(self._levels.values())
+            + sum(sum(levels.values()) for levels in self._parameter_levels.values())
             + len(self._unsteady)
             + len(self._fixed_names)
             - sum(self._is_computed.values())
@@ -233,7 +275,7 @@ class Masks:
         old, new = written(change)
         if change.old is None:
             # A new row's key is left out, since it may be an id that differs in each run.
-            return Fact(table, "insert", "", self._masked(table, "", new), change)
+            return Fact(table, "insert", "", self._masked(table, "", new), change, masks=self)
 
         # An update's renewed times are kept apart from its other values. A computed one keeps its text, and one from
         # the clock becomes "<time>". One that only some runs renew is left out.
@@ -246,9 +288,8 @@ class Masks:
             if path not in changed_values and (table, path) not in self._unsteady
         )
         if changed_values:
-            return Fact(
-                table, "update", change.key, self._masked(table, change.key, changed_values), change, renewed
-            )
+            values = self._masked(table, change.key, changed_values)
+            return Fact(table, "update", change.key, values, change, renewed, self)
         return Fact(table, "touch", change.key, (), change, renewed) if renewed else None
 
     def _is_renewed(self, old: Leaf, new: Leaf) -> bool:
@@ -269,14 +310,35 @@ class Masks:
     def _masked(self, table: str, key: str, values: dict[str, Leaf]) -> tuple[tuple[str, Leaf], ...]:
         masked_values = []
         for raw_path, leaf in values.items():
-            path = without_tokens(raw_path)
-            if table in self._numbered_tables:
-                path = _NUMBER.sub("#", path)
-            if self._fixed_names:
-                path = self._without_names(table, path)
-            level = self._levels.get((table, key, path), _TIMES)
-            masked_values.append((path, self._mask_text(leaf, level) if leaf else leaf))
+            path = self._masked_path(table, raw_path)
+            masked_values.append((path, self._mask_at((table, key, path), leaf) if leaf else leaf))
         return tuple(sorted(masked_values, key=repr))
+
+    def masked_value(self, table: str, key: str, raw_path: str, text: str) -> str:
+        """Return one value of a row with its masks."""
+        return self._mask_at((table, key, self._masked_path(table, raw_path)), text)
+
+    def _masked_path(self, table: str, raw_path: str) -> str:
+        path = without_tokens(raw_path)
+        if table in self._numbered_tables:
+            path = _NUMBER.sub("#", path)
+        if self._fixed_names:
+            path = self._without_names(table, path)
+        return path
+
+    def _mask_at(self, location: tuple[str, str, str], text: str) -> str:
+        if location in self._parameter_levels:
+            text = self._mask_parameters(text, self._parameter_levels[location])
+        return self._mask_text(text, self._levels.get(location, _TIMES))
+
+    def _mask_parameters(self, text: str, levels: dict[str, int]) -> str:
+        def mask(parameter: re.Match[str]) -> str:
+            name = parameter["name"]
+            if name not in levels:
+                return parameter[0]
+            return name + self._mask_text(parameter["value"], levels[name])
+
+        return _PARAMETER.sub(mask, text)
 
     def _mask_text(self, text: str, level: int) -> str:
         if level == _TIMES:
@@ -285,7 +347,7 @@ class Masks:
             return "*"
         text = _UUID.sub("*", text)
         if level == _TOKENS:
-            text = _LONG.sub("*", text)
+            text = LONG_IN_URL.sub("*", text)
         return _NUMBER.sub("#", TIME.sub("#", text))
 
     def _mask_time(self, match: re.Match[str]) -> str:

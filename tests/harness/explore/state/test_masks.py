@@ -45,7 +45,7 @@ def test_what_varies_is_masked_and_the_rest_still_counts(seed):
     usual = (charge(draw),)
     for _ in range(10):
         assert said(masks, (charge(draw),), usual) == []
-    assert said(masks, (charge(draw, amount=6),), usual) == ["`charges` differs in `details.amount`"]
+    assert said(masks, (charge(draw, amount=6),), usual) == ["`charges` differs in `details.amount`, `link`"]
     assert said(masks, (charge(draw, note=""),), usual) == ["`charges` differs in `note`"]
     assert said(masks, (charge(draw, days=60),), usual) == ["`charges` differs in `until`"]
     assert said(masks, (charge(draw), charge(draw)), usual) == ["`charges` has the row twice"]
