@@ -51,14 +51,14 @@ from crosswind.reports.exploration.text import summary
 from crosswind.reports.secrets import Secrets, learn
 from crosswind.system.description import Description
 
-# A search fills in the result. Its options are checked before, so that a wrong one starts nothing.
+# A search writes into the result that it is given. Its options are checked first, so that a wrong one starts nothing.
 _SearchFunction = Callable[[Exploration, Progress, Selection], None]
 _Scenario = Callable[[App, str], object]
 _Disks = AbstractContextManager[NewSubject]
 
 
 class _Default(float):
-    """A time that the caller did not give. A judgement by the stores has other defaults."""
+    """Marks a time that the caller did not give. With `judge`, such a time gets a different default."""
 
 
 _WATCH_S, _TIMEOUT_S, _LATE_S, _RECOVER_S = map(_Default, (WATCH_S, 60.0, LATE_S, RECOVER_S))

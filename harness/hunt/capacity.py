@@ -63,8 +63,8 @@ class Capacity:
         if now.at_s < self._limited_until_s:
             limit = min(limit, self._limit_after_stall)
         bytes_per_cluster = max(CLUSTER_BYTES, (self._free_bytes_without_clusters - now.free_bytes) / running)
-        # Memory must suffice for the new cluster and a spare one. Of the new cluster's CPU usage, half must fit within
-        # BUSY_SHARE, which rounds the number of clusters to the nearest whole one.
+        # Memory must suffice for the new cluster and a spare one. For CPU, the new cluster counts only as half. That
+        # rounds the number of clusters that fit into BUSY_SHARE of the cores to the nearest whole number.
         return (
             running < limit
             and now.free_bytes >= 2 * bytes_per_cluster

@@ -227,7 +227,7 @@ class Chooser:
             if outcome.is_judged:
                 self._tried.update(mix.shapes)
         if outcome.ending == "excluded" and len(_single_faults(mix)) == 1:
-            # Another run of this fault would only show the known finding again.
+            # A known finding ended the run. Another run of this fault would only show that finding again.
             self._tried.update(mix.nemeses)
 
         for failure in outcome.failures:
@@ -277,13 +277,14 @@ class Chooser:
             seconds_per_injection = mix.time_limit_s / outcome.faults
             self._turns_s[mix.nodes].append(seconds_per_injection / statistics.mean(costs))
 
-        # A run without a verdict is suspicious, so the first such deep run does not count as a try.
+        # A deep run with an unknown verdict gets a second chance: the first such run does not count as a try.
         candidate = mix.nemeses[0], mix.nodes
         if run_type == "deep" and outcome.ending == "unknown" and candidate not in self._retried:
             self._retried.add(candidate)
             self._deep_runs[candidate] -= 1
 
     def _count_faults_without_effect(self, outcome: Outcome) -> None:
+        """Count the run against each family of faults (see `_family`) that had no proven effect in it."""
         faults = outcome.unproven
         if not faults and outcome.ending == "vacuous" and not outcome.faults:
             faults = outcome.attempt.mix.nemeses
@@ -329,12 +330,12 @@ class Chooser:
         fault_free_node_counts = [nodes for fault, nodes in candidates if fault == NO_FAULT]
         is_fault_free_running = any(running.nemeses == CALM for running in self._running_mixes)
 
-        # A short run without faults comes first: it shows a broken description, and bugs that need no fault.
+        # A short run without faults comes first. It shows mistakes in the system's class, and bugs that need no fault.
         mix: Mix | None
         if fault_free_node_counts and not self._space.has_worked and not is_fault_free_running:
             mix = self._fault_free_mix(rng, fault_free_node_counts[0])
         elif restart_mix := self._restart_mix(rng, candidates, max_s):
-            # This run is complete: it has a seed, and must keep the default load.
+            # This run already has a seed, and must keep the default load. So it skips the steps below.
             return restart_mix
         else:
             mix = self._most_urgent_mix(rng, candidates, max_s)
@@ -381,7 +382,10 @@ class Chooser:
 
         earlier_runs = self._runs_begun(run_type)
         if run_type == "deep":
+            # Runs without faults count as deep runs, but never have maintenance.
             earlier_runs -= self._uses[NO_FAULT]
+        # The runs of each type alternate, and usually the first has no maintenance. There are two exceptions, in which
+        # maintenance should meet commits early: pair runs with transactions, and broad runs on shards.
         begins_with_maintenance = {"pairs": bool(self._space.transactional), "broad": self._space.is_sharded}
         if begins_with_maintenance.get(run_type):
             return earlier_runs % 2 == 0
@@ -403,7 +407,8 @@ class Chooser:
         """Return a run that repeatedly restarts a one-node cluster, or None if that run is not needed now.
 
         A hunt makes this run once, after it has tried its first faults. With one node, no replica can hide data that
-        a restart loses or brings back. The run uses the default load options, so deleted keys are left alone.
+        a restart loses or brings back. The run prefers workloads that delete keys. It has no variation of the load,
+        so that deleted keys stay deleted until a restart.
         """
         # The nodes are restarted by a kill if the hunt has that fault for one node, and otherwise by a stop.
         fault = next((name for name in (Kill.name, Stop.name) if (name, 1) in candidates), None)
@@ -476,8 +481,9 @@ class Chooser:
 
         # A hunt cannot pass if a fault that the user named is never tried, so such a fault goes before pairs.
         may_run_pairs = self._has_calibrated and not any(map(self._space.is_asked, due_faults))
-        # Usually pair runs keep level with broad runs. But the faults of a run without a verdict join no pair until
-        # smaller runs have cleared them, so until then a single pair run is enough.
+        # Usually a pair run may start while there were fewer pair runs than broad runs. But after a run without a
+        # verdict, its faults may join no pair until they have had a verdict in a smaller run. Until then, the hunt
+        # makes at most one pair run.
         has_inconclusive_fault = any(self._inconclusive_runs[fault] for fault in due_faults)
         max_pair_runs = 1 if has_inconclusive_fault else run_counts["broad"]
         if may_run_pairs and run_counts["pairs"] < max_pair_runs:
@@ -504,7 +510,7 @@ class Chooser:
         return ["broad", *run_types] if self._keys_are_due(max_s) else run_types
 
     def _is_last_call(self, candidates: Sequence[Candidate], max_s: float) -> bool:
-        """Return whether time is so short that trying every kind of fault is possible only with broad runs alone."""
+        """Return whether the untried faults still fit into the time left, but only if broad runs get most of it."""
         # The order is reversed so that each fault keeps its first node count.
         due_faults = {
             fault: nodes for fault, nodes in reversed(self._mixable(candidates)) if self._is_due(fault)
@@ -564,6 +570,8 @@ class Chooser:
 
     def _max_load_s(self, nodes: int, max_s: float) -> float:
         """Return the longest load, in seconds, allowed for a run that injects its faults one after another."""
+        # The limit is usually a little more than a run's budget. A slow system gets up to three budgets, so that it
+        # has room for five outages, and for a load that is worth the start of its cluster.
         slow_s = min(3 * self._run_budget_s, max(5 * self._turn_s(nodes), self._worthwhile_s))
         return min(max_s, max(min(3 * USUAL_S, 1.4 * self._run_budget_s), slow_s))
 
@@ -652,8 +660,8 @@ class Chooser:
     def _in_doubt_mix(self, pairs: Sequence[Pair], nodes: int, room_s: float) -> Mix | None:
         """Return a run that again and again kills one shard and then the others, or None if it is not due.
 
-        All clients commit on keys that seldom conflict, so the first kill leaves several transactions in doubt.
-        The second hits the nodes that must remember their outcome.
+        All clients commit on keys that seldom conflict, so the first kill leaves several transactions in doubt: they
+        are prepared, but their outcome is not known. The second kill hits the nodes that must remember that outcome.
         """
         space = self._space
         pair = Pair(Kill.name, Kill.name, DURING, OTHERS)
@@ -750,7 +758,7 @@ class Chooser:
 
         faults = self._fitting_group(sorted(costs, key=score, reverse=True), MOST_KINDS, fits)
         if faults[0] == favoured_fault:
-            # Swap the first two, so that the fault most likely to find a bug does not wait for the slow one.
+            # The favoured fault is slow. It goes second, so that the best of the other faults need not wait for it.
             faults[:2] = reversed(faults[:2])
         # Slow links stretch the phases of a commit across shards, and cost little time. So on shards they go first.
         has_latency = Latency.name in costs and not self._inconclusive_runs[Latency.name]
@@ -785,7 +793,8 @@ class Chooser:
 
         at_points = _family(fault) == CRASH_POINT
         min_length_s = self._space.alone[fault, nodes].length_s
-        # The first deep run of a fault that weighs more than a pause is devoted to the single best workload.
+        # A fault is important if its weight is above that of the fault "pause". The first deep run of such a fault
+        # has only the best workload.
         has_high_weight = self._weight(fault) > does_of("pause").hunt_weight
         has_one_workload = has_high_weight and not self._deep_runs[fault, nodes]
 
@@ -1055,7 +1064,8 @@ class Chooser:
             key=rank,
             reverse=True,
         )
-        # `fits` limits the size of the group. The size given here matters only once it is halved: 4, then 2, then 1.
+        # `fits` already limits the group to `max_workloads`. The size given here is what `_fitting_group` halves after
+        # each run without a verdict: from 4 to 2, and then to 1.
         group = self._fitting_group(ranked_workloads, MOST_WORKLOADS + 1, fits)
         return self._with_transactions(group, faults, nodes)
 
@@ -1064,8 +1074,11 @@ class Chooser:
     ) -> str:
         """Return the workloads in `group` joined by "+". A run with faults also gets a transactional workload.
 
-        Only transactions over several keys commit on several nodes. The added workload may replace the last one of a
-        full group. None is added that fails without faults, or whose runs keep ending without a verdict.
+        The reason is that only transactions over several keys commit on several nodes. If the group is full, the added
+        workload replaces its last one. A workload is not added if it fails without faults, or if its runs keep ending
+        without a verdict.
+
+        has_hot_key: whether the run limits its workloads to a single key
         """
         space = self._space
         if tuple(faults) == CALM:

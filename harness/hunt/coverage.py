@@ -228,8 +228,9 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
     for outcome in outcomes:
         mix = outcome.attempt.mix
         case = f"run {outcome.attempt.number}"
-        # A run that could not begin its load is tolerated if the system has never served on such nodes and disks, but
-        # has served on at least as many nodes. It may simply need more nodes, or a call that our faulty disks lack.
+        # "dropped" means that the system could not run this mix. That does not count as a broken workload if the system
+        # has never served with this node count and kind of disk, but has served in a cluster at least as large. It may
+        # simply need more nodes, or a system call that our faulty disks lack.
         is_tolerated = (
             outcome.ending == "dropped" and mix.nodes <= max_nodes_served and not space.has_served(mix)
         )

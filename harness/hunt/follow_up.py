@@ -77,7 +77,7 @@ def follow_up(
         """Build a run that injects `kept_faults`, a part of the failure's faults, as often as its time allows."""
         is_shrink = purpose == "shrink"
         if faults and not kept_faults and MANY_KEYS not in mix.shapes:
-            # Without faults, the load needs to last only until the failure showed.
+            # This run drops all faults. Its load needs to last only as long as the failure's schedule did.
             _, last_heal = faults[-1]
             shown_by_s = round(last_heal.at_s + CALM_S, 1)
             mix = structs.replace(mix, time_limit_s=min(mix.time_limit_s, shown_by_s))
@@ -180,7 +180,7 @@ def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
     """Return a copy of `mix` with only the faults and the run time that `steps` need. Raises PlanError."""
     nemeses = plan_of(options, fitted(mix)).nemeses_of(steps)
     length_s = round(steps[-1].at_s + CALM_S, 1) if steps else mix.time_limit_s
-    # The time limit also bounds the writing of many keys.
+    # A run with many keys keeps its time limit, because that limit also bounds the time for writing the keys.
     length_s = max(length_s, mix.time_limit_s if MANY_KEYS in mix.shapes else SHORTEST_RUN_S)
     shorter = structs.replace(
         mix,
@@ -190,7 +190,7 @@ def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
         turns=(),
         stretch=1.0,
     )
-    # The plan has the last word on the length, since it may need more time than was asked for.
+    # Take the final length from the plan, which may need more time than `length_s`.
     return structs.replace(fitted(shorter), time_limit_s=plan_of(options, fitted(shorter)).length_s)
 
 
@@ -320,12 +320,14 @@ def _halving(items: Sequence[str]) -> Iterator[list[str]]:
 
 
 def _without_crash_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
-    """Convert a fault at a crash point into an ordinary fault with the same effect, not tied to any disk call.
+    """Convert a fault at a crash point into an ordinary fault on the same node, which waits for no disk call.
 
-    early: use the effect that the fault has before the crash point is reached, if it has such an effect. For example,
-           a crash point during recovery first kills the node, so that the node has to recover
+    Shrinking uses the result to test whether the crash point matters. The ordinary fault does what was done at the
+    crash point, such as a kill or a disk error. The option "harm" names that kind of crash. A fault without a crash
+    point, or whose kind of crash was never chosen, is returned unchanged.
 
-    A fault that has no crash point, or no effect there (the option "harm"), is returned unchanged.
+    early: some crash points need a first fault that brings the node into their phase. For example, a crash point
+           during recovery first kills the node. If True, convert that first fault instead, where there is one
     """
     inject, heal = fault
     point_options = inject.options
@@ -341,7 +343,8 @@ def _without_crash_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
     effect = point_options["harm"]
     if early:
         effect = _FAULT_BEFORE_PHASE.get(point_options["phase"], effect)
-    # {effect: (nemesis, target, options)}
+    # {effect: (nemesis, target, options)}. For a disk fault, "of": "one" chooses the node by `pick`, and not by who
+    # leads. "times" is the factor by which a slow disk is slower; disk errors ignore it.
     ordinary_faults: dict[str, tuple[str, str, dict[str, Any]]] = {
         KILL: ("kill", inject.target, {"lose_unsynced": False}),
         POWER: ("power-off", inject.target, {"torn": point_options["torn"]}),

@@ -43,12 +43,12 @@ from crosswind.reports.stored.record import RecordError, RunDirectory
 
 # With --all, repeating and shrinking get this share of the time. Half of it is kept for urgent findings.
 FOLLOW_UP_SHARE = 0.2
-# They wait for the first runs, which find most, or else for this share of the time.
+# Repeating and shrinking wait until FIRST_RUNS runs have begun, or until FIRST_SHARE of the time has passed.
 FIRST_RUNS = 6
 FIRST_SHARE = 0.8
 # The description is broken if so many runs end before their load, and no run has worked.
 FALSE_STARTS = 3
-# A point at which the system has failed counts as tried so often, so that it masks no other.
+# A crash point at which the system has failed counts as tried this many times, so that later runs prefer other points.
 AVOIDED = 20
 DISTURBED = "a cluster did not start beside another, but did alone; so the hunt went on with one at a time"
 
@@ -303,7 +303,7 @@ class Hunt:
             return None
         if not self._space.has_worked:
             # No run has reached its load yet. After FALSE_STARTS such runs, the system's description counts as broken.
-            # Follow-ups do not count, nor does a run that one workload has ended, since another may still work.
+            # Follow-ups do not count. Nor does a run that broke because of one workload, since another may still work.
             false_starts = [
                 outcome for outcome in self.outcomes if not outcome.attempt.of and not outcome.culprits
             ]
@@ -344,8 +344,8 @@ class Hunt:
             confirm_suspects(outcome, found_symptoms)
             return
 
-        # A run with fewer nodes than the usual count, `nodes[0]`, may have waited for its peers. Only a run with enough
-        # nodes that still gave up casts suspicion on the machine.
+        # `nodes[0]` is the usual node count. A smaller cluster may have failed to start because its nodes waited for
+        # missing peers. So a dropped run points to the machine only if it had at least the usual count.
         gave_up = outcome.ending == "dropped" and attempt.mix.nodes >= self._space.nodes[0]
         if may_be_stall:
             set_aside(outcome, STALLED)

@@ -63,7 +63,10 @@ class JobResult(Struct, frozen=True):
 
 
 def carry_out(job: Job) -> JobResult:
-    """Run a job, as a task of an executor. Raises InternalError, unless the run has shown a violation."""
+    """Run a job in a child process, and return its result. An executor calls this function as a task.
+
+    Raises InternalError if the child reports a bug in Crosswind, unless the run has also found a violation.
+    """
     began_s = time.monotonic()
     with (
         TemporaryFile() as request,

@@ -66,13 +66,14 @@ class PairChooser:
         *,
         at_commits: bool = False,
     ) -> Iterator[Pair]:
-        """Yield one variant of each pair of faults, least tried first. Once yielded, a pair is sorted as if tried.
+        """Yield one variant of each pair of faults, least tried first. A yielded pair then counts as tried once more.
 
-        Ties are broken at random, using the weights of the two faults. In two of every three pairs, a node is crashed
-        or partitioned while another fault is active on it. This continues until every class of fault has been tested
-        in this way.
-        A crashed node must then recover while the other fault is active, which never happens in everyday use.
-        A partitioned node must notice that it is no longer the leader while the other fault is active.
+        Ties are broken at random, using the weights of the two faults.
+
+        Two of every three turns go to an urgent pair, until each class of fault has been tried in such a pair. An
+        urgent pair crashes a node or cuts it off while another fault is active on it. A crashed node must then recover
+        under that other fault, which never happens in everyday use. A node that is cut off must notice under that fault
+        that it is no longer the leader.
 
         weights:    {fault: its weight}, for the faults that the run may inject
         at_commits: prefer a crash while links are slow or a node is away. The open commits must survive it
@@ -177,6 +178,7 @@ def _is_variant_of(variant: Pair, requested: Pair) -> bool:
 
 
 def _is_crash_or_cut(does: Does) -> bool:
+    """Tell whether a fault crashes a node so that unsynced data is at risk, or deposes it while it keeps running."""
     return "unsynced" in does.harms if does.outage else does.deposes
 
 

@@ -142,7 +142,7 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
     outcome = Outcome(attempt, run.validity.value, reached="rehearsal" if run.history.ops else "start")
     outcome.misspelled = tuple(metadata.get("misspelled", ()))
     outcome.stall_s = stall_s(run.history)
-    # To blame for an early end are two workloads that share their data, or else the one whose rehearsal was under way.
+    # Find the workloads to blame for an early end: two that share their data, or else the one that was being rehearsed.
     culprits = metadata.get("shared_data") or [metadata.get("rehearsing", "")]
     outcome.culprits = tuple(workload for workload in culprits if workload in attempt.mix.workloads)
     if "load" in metadata.get("phases", ()):

@@ -302,7 +302,8 @@ class Space:
         parts = self._parts(mix)
         fails_early = outcome.failure is not None and outcome.reached != "load" and not self.is_proven(mix)
         if outcome.ending == "dropped" or fails_early:
-            # Decide which workloads are to blame. None is, if nothing has served with these nodes and disks.
+            # Decide which workloads are to blame. If the cluster did not start, and has never served any workload with
+            # these nodes and disks, then no workload is to blame.
             suspects = outcome.culprits or mix.workloads
             if outcome.reached == "start" and not self.has_served(mix):
                 suspects = ()
@@ -501,6 +502,7 @@ def _exclusion_names(name: str) -> set[str]:
     if name not in NEMESES:
         return {name, name_of(name)}
     needs = NEMESES[name].needs
+    # A fault includes a kill or a partition if it needs the same capabilities, except that a stop includes neither.
     names = {name, *harms([name]), *(mixer for mixer in having("mixes") if name.startswith(mixer))}
     return names | {
         nemesis.name for nemesis in (Kill, Partition) if nemesis.needs <= needs and name != Stop.name

@@ -19,7 +19,8 @@ from crosswind.reports.hunt.journal import Attempt, Failure, Options, Outcome
 # The machine has stalled if it kept a timer or a disk sync waiting so long at once, or for this share of the time.
 STALL_S = 1.0
 STALLED_SHARE = 0.3
-# {an anomaly that rests on a deadline: the phase from which a stall can cause it}. An element may only be late.
+# {an anomaly that depends on a deadline: the first phase in which a stall can cause it}. An element of a set that seems
+# lost or revived may only be late.
 _DEADLINE_ANOMALIES = {
     "no-recovery": "heal",
     "node-stuck": "heal",
@@ -46,7 +47,7 @@ def stall_s(history: History, since: str = "start") -> float:
 
 def may_be_stall(history: History, failure: Failure) -> bool:
     """Return whether a stall of the machine can explain a failure."""
-    # Data that was missing before the faults had ended did not wait for the final reads.
+    # If the run stopped early, the wrong element showed before the final reads. So their deadline cannot explain it.
     showed_early = failure.kind in ("lost-element", "revived-element") and "stopped_early" in history.facts
     return (
         failure.kind in _DEADLINE_ANOMALIES

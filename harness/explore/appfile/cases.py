@@ -42,7 +42,8 @@ MAX_EXAMPLES = 4
 _PARTNERS_PER_END = 9
 # A lookup may lie this many requests before its write.
 _MAX_LOOKUP_DISTANCE = 4
-# How many pairs race beside the best partners. Their number grows with the square of the kinds, and these take hours.
+# The most pairs that race, besides the best pair of each kind. The number of pairs grows with the square of the number
+# of kinds, and this many already take hours.
 MAX_RACES = 1000
 
 
@@ -134,8 +135,8 @@ class Chooser:
                 name += f" -> {request.status}"
             elif facts[request]:
                 name = forms.name(name, [fact for fact in facts[request] if fact.kind != "touch"])
-                # Earlier releases knew only routes, and explored only the first request of each form.
-                # Users may have stored such a name, so the first example that had it also answers to it.
+                # Earlier releases named a request only by its route and form, and explored only the first request of
+                # each form. Users may have stored such a name, so it still selects the name that this request has now.
                 former_name = former_forms.name(self._routes[request], facts[request])
                 successors.setdefault(former_name, name)
                 if successors[former_name] == name and former_name != name:
@@ -205,7 +206,7 @@ class Chooser:
             for case in (single_case, race):
                 yield replace(case, locate=partial(self._replayable, case, example))
             if is_first:
-                # The first example also races in the variants that `Repeats` makes of its race with its own copy.
+                # `Repeats` varies the race of a request with its own copy. Only the first example gets these variants.
                 for variant in Repeats(example.action, example.recorded.before).variants(race):
                     assert variant.locate
                     yield replace(variant, locate=partial(_controlled, variant.locate, [example]))
@@ -222,8 +223,9 @@ class Chooser:
         if missing_work and bench.watch_idle(None):
             missing_work = _expect_work(example, bench)
 
-        # The service may remember the request in its memory. Then a restart brings the work back. It is tried only for
-        # changes to a known row (`fact.key`), and not for tables where an earlier restart did not help.
+        # The service may skip the work because it remembers the request in its memory. A restart would then bring the
+        # work back. Try one only if a change to a known row (`fact.key`) is missing, in a table for which no earlier
+        # restart has failed to help.
         tables_missing_updates = {fact.table for fact in missing_work if fact.key} - self._lost_tables
         if tables_missing_updates and not bench.restarted:
             bench.recovery.take(case, Step.RESTART)
@@ -239,9 +241,9 @@ class Chooser:
         return case
 
     def _races(self, kinds: list[list[Example]], *, is_named: bool) -> Iterator[Case]:
-        """Yield the races within each kind, and one for each two kinds.
+        """Yield the races between requests of the same kind, and one race for each pair of different kinds.
 
-        No pair is skipped for its tables, since views and triggers hide which tables a request uses.
+        Two requests race even if they seem to share no table, since views and triggers hide which tables they use.
 
         is_named: whether the user has selected cases by name. If so, the number of races has no limit
         """
@@ -272,7 +274,10 @@ class Chooser:
             yield from self._starts(case, races[pair])
 
     def _starts(self, race: Case, pairs: list[Pair]) -> Iterator[Case]:
-        """Yield a race from each of its starts. The search for a limit takes many runs, so few pairs get it."""
+        """Yield a copy of a race for each state from which it starts: the earliest, a later one, and one at a limit.
+
+        Finding a state at a limit takes many runs, so only the promising pairs get that start.
+        """
         first, second = pairs[0]
         finder = partners.Partners(pairs, self._examples)
         starts = {"": finder.earliest, "from a later state": finder.fullest}
@@ -356,7 +361,8 @@ def _candidate_pairs(kinds: list[list[Example]]) -> dict[Pair, list[Pair]]:
         for pair in (*_best_pairs(kind, kind)[:1], *itertools.combinations(_distinct(kind), 2)):
             races[pair] = [pair]
 
-    # Of very many pairs of kinds, only the likeliest by their first requests get a search for better examples.
+    # Rank each pair of kinds by the first requests of the two. Only the best MAX_RACES pairs of kinds are searched for
+    # better examples. The others race with their first requests.
     kinds_by_first_pair = {
         (kind[0], other_kind[0]): (kind, other_kind)
         for kind, other_kind in itertools.combinations(kinds, 2)
@@ -382,7 +388,10 @@ def _first_and_last(kind: list[Example]) -> list[Example]:
 
 
 def _controlled(locate: Callable[[Bench], Case], examples: Sequence[Example], bench: Bench) -> Case:
-    """Locate a case. That it does not apply counts only while its requests still work in their recorded states."""
+    """Call `locate`. If it raises LeftOut, check first that the requests still work from their recorded states.
+
+    If one does not, that is the real reason why the case is left out, and `_expect_work` raises it instead.
+    """
     try:
         return locate(bench)
     except LeftOut:
@@ -393,7 +402,10 @@ def _controlled(locate: Callable[[Bench], Case], examples: Sequence[Example], be
 
 
 def _expect_work(example: Example, bench: Bench) -> list[Fact]:
-    """Replay a request, and return the recorded work that it lacks. Raise LeftOut if it fails, or lacks all."""
+    """Replay a request, and return the part of its recorded work that the replay did not do.
+
+    Raises LeftOut if the replay gets no answer or another status, or changes none of the recorded tables.
+    """
     run = probe(bench, example.action, example.recorded.before)
     recorded = example.recorded
     if run.reply.answer is Answer.NONE:
