@@ -228,8 +228,8 @@ def decide(
     if without_left.validity is Validity.NO:
         return without_left
 
-    # Give the earliest crashed takes to the values with the earliest deadlines. If that fails, more values must be
-    # gone by some time than crashed takes can have removed. Below, `i` is an index into `left`.
+    # Match the crashed takes, earliest first, with the values that must go, most urgent first. If a value gets no take
+    # that was invoked by its deadline, there are too few crashed takes. Below, `i` is an index into `left`.
     due = deadlines(operations, taken, left, empties)
     crashed_takes = sorted(crashed_takes, key=lambda take: operations[take].invoked)
     must_go = sorted((i for i, rank in enumerate(due) if rank < NEVER), key=lambda i: due[i])

@@ -43,7 +43,8 @@ def explain(
 
     operations: all operations of one object
     positions:  the indices in `operations` of the operations that contradict each other, such as a counterexample
-    hint:       the indices to examine instead if there are more than FEW positions
+    hint:       the indices of the operations that the deciding algorithm blamed. If there are more than FEW
+                positions, the search for a well-known pattern examines these instead
     """
     explanation = None
     # The patterns yield the well-known contradictions of a model. They all rely on a known initial state.

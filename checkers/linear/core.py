@@ -156,10 +156,12 @@ class _Shrinker:
         # The return of this operation makes the prefix invalid.
         last = next(i for i, operation in enumerate(prefix.operations) if operation.returned == end_rank)
 
+        # Start from the operations near the end of the prefix. `history` is the part that their positions refer to.
         history, recent = self._recent_operations(whole, prefix, last)
         if history is whole:
-            # `last` is a position in the prefix so far, and must become one in the whole history.
+            # Convert `last` from a position in the prefix to a position in the whole history.
             last = prefix.positions[last]
+        # Remove the operations that are not needed, and then add the writes of the values that the others saw.
         return self._widened(whole, self._minimal(history, recent, last))
 
     def _is_self_contained(self, hint: Sequence[int]) -> bool:

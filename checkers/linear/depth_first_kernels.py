@@ -85,8 +85,8 @@ def _linearize_reads(values: Any, search: Any, current: Any) -> None:
 def _advance(events: Any, operations: Any, classes: Any, values: Any, search: Any, current: Any) -> bool:
     """Advance through the events until the search must make a choice. Return False at the end of the history.
 
-    A choice is needed at the return of an operation that has not taken effect yet. The exception is a write that is
-    marked as possibly overwritten, if no remaining operation depends on its value.
+    A choice is needed at the return of an operation that has not taken effect yet. A write needs none if it is marked
+    OVERWRITABLE and no remaining operation depends on its value: it then counts as overwritten unseen.
     """
     for position in range(current[POSITION], events.size):
         event = events[position]
@@ -110,6 +110,7 @@ def _advance(events: Any, operations: Any, classes: Any, values: Any, search: An
             # The operation has returned, so its slot becomes free.
             current[LINEARIZED] &= ~bit
             current[OVERWRITABLE] &= ~bit
+        # Update the masks of the pending operations and the counts of the remaining ones. 1 means forwards in time.
         go_past(operations, classes, values, search, event, 1)
     current[POSITION] = events.size
     return False
@@ -157,6 +158,7 @@ def _remember(values: Any, search: Any, current: Any, guard_bits: Any, rows: Any
         # The last row of `values` stands for all values that no operation expects any more.
         current[STATE] = values.shape[0] - 1
 
+    # The bucket lists the stored configurations with the same event, state and linearized operations.
     bucket = find(rows, heads, current)
     other = heads[bucket]
     while other != NONE:
@@ -188,15 +190,15 @@ def _is_useful_write(
     The write is useful if a pending operation expects `value`. It may also be useful if the register already holds
     `value`, because other pending writes can then be placed just before it without being read.
 
-    A pending compare-and-set that failed is consistent with every value except one. It makes the write useful only in
-    two cases: the next operation to return is a failed compare-and-set, or it is a write of the current value.
+    A pending MISS (a compare-and-set that failed) needs any value except the one that it expected. The write is tried
+    for its sake only if the operation that returns next is a MISS, or is a write of the current value.
     """
     state = current[STATE]
     linearized = current[LINEARIZED]
     if value == state:
         # The write is useful if another pending write has neither taken effect nor been marked as overwritable.
         return bool(search[WRITE] & ~linearized & ~current[OVERWRITABLE] & ~bit)
-    # Does a pending read or compare-and-set, crashed or not, expect the value?
+    # The write is useful if a pending read or compare-and-set expects the value, or a crashed compare-and-set does.
     if values[value, CRASHED_CAS] > 0 or (values[value, READ] | values[value, CAS]) & ~linearized:
         return True
     # Otherwise it can only serve a pending failed compare-and-set that expected a different value.

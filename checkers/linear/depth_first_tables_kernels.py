@@ -203,9 +203,10 @@ def _reserve_counters(classes: Any, crashed: Any, search: Any) -> Any:
     """
     word = COUNTS  # the first column that is free for counters
     shift = 0
+    # This is long enough even if each class needs a word of its own. The unused end is cut off below.
     guard_bits = np.zeros(COUNTS + 1 + crashed.size, np.int64)
     for op_class in np.nonzero(crashed)[0]:
-        # Find the fewest bits that hold the count, and add one for the guard bit.
+        # `width` counts the bits that hold the count, which are at least one, and the guard bit.
         width = 2
         while crashed[op_class] >> (width - 1):
             width += 1
@@ -311,6 +312,7 @@ def find(rows: Any, heads: Any, one: Any) -> int:
 
     The entry at that index is NONE if no such configuration is stored.
 
+    one:   the configuration to look up
     rows:  the stored configurations
     heads: the hash table. Each entry is the newest row of such a group of configurations
     """

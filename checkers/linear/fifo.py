@@ -98,7 +98,8 @@ def _in_order(held: Sequence[Held]) -> list[Held]:
     by_take_invoked = stack_by(take_invoked)
     by_take_returned = stack_by(take_returned)
 
-    # A value is ready once both its enqueue and its dequeue can come next, and half ready once one of them can.
+    # A value is ready once both its enqueue and its dequeue can come next. `is_half_ready` records that one of the
+    # two can, so that the value joins `ready` when the other one follows.
     is_half_ready = [False] * len(held)
     ready: list[int] = []
     is_ordered = [False] * len(held)
@@ -164,7 +165,7 @@ def _deadlines(
     left:    the values that none returned
     empties: the positions of the dequeues that returned empty
     """
-    # Each of these says that whatever was enqueued before the first rank must be gone by the second.
+    # A limit is a pair of ranks: every value that was enqueued before the first rank must be gone by the second.
     limits = sorted(
         [(value.put_invoked, value.take_returned) for value in taken]
         + [(operations[position].invoked, operations[position].returned) for position in empties]

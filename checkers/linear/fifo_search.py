@@ -105,9 +105,13 @@ class _Queue:
         return len(self._takes) - now.takes.first - now.takes.mask.bit_count()
 
     def moves(self, now: _Configuration) -> Iterator[_Move]:
-        """Yield the moves that are possible from `now`, starting with the dequeues that return earliest."""
+        """Yield the moves that are possible from `now`, starting with the dequeues that return earliest.
+
+        `put_moment` and `take_moment` are the linearization points of the latest enqueue and dequeue, as ranks.
+        """
         operations = self._operations
-        # A deadline is the first return of a remaining operation of that kind. The next must take effect by then.
+        # A deadline is the first return among the remaining dequeues (or enqueues). The next one to take effect,
+        # whichever that is, must do so by then.
         takes, take_deadline = self._next_candidates(self._takes, now.takes)
         puts, put_deadline = self._next_candidates(self._puts, now.puts)
 

@@ -99,6 +99,7 @@ def _constraints(
 
     looked_up = frozenset().union(*(_seen_elements(operations[position]) for position in calls.lookups))
     seen = looked_up | level_of.keys()
+    # An element's first add inserts it (see the module's docstring). Its later adds only have to follow the first.
     for element, (first_add, *later_adds) in calls.adds.items():
         completed_later_adds = [add for add in later_adds if not operations[add].crashed]
         # If all adds of an element crashed and nobody saw it, they need not have happened, and stay out of the graph.

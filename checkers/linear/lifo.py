@@ -55,13 +55,14 @@ def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Seque
     if isinstance(moments, Decision):
         return moments
 
-    # Only the values that were certainly on the stack for a while need ordering. Any other value can be popped right
-    # after its push. Each of them becomes a row, and the kernel gets the four columns.
+    # A value is "lasting" if its push returned before its pop was invoked. Only these need ordering, because any other
+    # value can be popped right after its push. The kernel gets their four ranks as four arrays.
     lasting = sorted((value for value in held if lasts(value)), key=lambda value: value.put_returned)
     rows = [
         (value.put_invoked, value.put_returned, value.take_invoked, value.take_returned) for value in lasting
     ]
     put_invoked, put_returned, take_invoked, take_returned = np.array(rows, np.int64).reshape(-1, 4).T
+    # The starts, and then the ends, of the spans in which these values were certainly on the stack.
     edges = np.concatenate((put_returned, take_invoked))
     # `peel` finds the order by repeatedly removing the outermost value. If it gets stuck, `low` is not negative.
     order, low, high = peel(put_invoked.copy(), take_returned.copy(), edges, np.argsort(edges, kind="stable"))
@@ -93,8 +94,8 @@ def _complete_order(
     brief_values = [value for value in held if not lasts(value)]
     stage_of, empties_by_stage = stages([*step_values, *brief_values], moments)
 
-    # The events of each stage, as (moment, a number that breaks ties, position). No step's moment is before that of
-    # the step before it.
+    # The events of each stage, as (moment, a number that breaks ties, position). A step's moment is the rank of its
+    # invocation, or the previous step's moment if that is later, so that sorting keeps the order of the steps.
     events_by_stage: list[list[tuple[int, int, int]]] = [[] for _ in empties_by_stage]
     # `stage_of` has the stages of the steps first, and then those of the brief values.
     for (value, is_push), stage in zip(steps, stage_of, strict=False):
@@ -104,6 +105,7 @@ def _complete_order(
             events.append((max(previous_moment, value.put_invoked), len(events), value.put))
         elif value.take is not None:
             events.append((max(previous_moment, value.take_invoked), len(events), value.take))
+    # The push and the pop of a brief value share one moment, at which both have been invoked.
     for value, stage in zip(brief_values, stage_of[len(steps) :], strict=True):
         moment = max(value.put_invoked, value.take_invoked)
         events_by_stage[stage] += [(moment, nth, position) for nth, position in enumerate(value.positions)]
@@ -137,6 +139,7 @@ def _deadlines(
         ):
             _add_take(take_invocations, take_returns, by_put_return[pushed_count])
             pushed_count += 1
+        # Of the pops that began after this value's push returned, the first in the lists also returns first.
         first_later_take = bisect_right(take_invocations, left[i].put_returned)
         if first_later_take < len(take_returns):
             deadlines[i] = take_returns[first_later_take]

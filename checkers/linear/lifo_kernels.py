@@ -78,7 +78,8 @@ def peel(  # noqa: PLR0915 — one loop over a stack of tasks
         tasks[task_count, 1] = last
         task_count += 1
 
-        # The part has the values from `low` to `high`.
+        # The part has the values from `low` to `high`. Move those whose put was invoked before the part starts from
+        # the first waiting tree to the second.
         low = int(starts_before[first])
         high = int(starts_before[end])
         start_rank = int(ranks[by_rank[first]])

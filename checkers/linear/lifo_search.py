@@ -91,7 +91,8 @@ class Stack:
         )
         self._longest_duration = max(durations, default=0)
 
-        # Masks of the completed pops, the crashed pops and the completed pushes. Then masks by element.
+        # Masks of the completed pops, the crashed pops and the completed pushes. `_pushes_of` and `_pops_of` map an
+        # element to the mask of its pushes (crashed or not), and of the completed pops that returned it.
         self._pops = 0
         self._crashed_pops = 0
         self._returned_pushes = 0
@@ -179,6 +180,7 @@ class Stack:
         tried: list[int] = []
         for pop in pops:
             result = self._operations[pop].result
+            # A pop's position is its first possible moment, and pops take effect in order.
             moment = max(now.moment, pop)
             has_tried_equal_pop = any(
                 self._operations[other].result == result
@@ -196,7 +198,8 @@ class Stack:
             else:
                 yield from self._pairings(now, pop, deadline, self._pushes_of[result])
 
-        # Of the crashed pops, only the earliest is tried, since the others can do no more.
+        # Of the crashed pops that were invoked by the deadline, only the earliest is tried: it can do all that a later
+        # one can. Its result is unknown, so it may have removed the element of any completed push.
         crashed_pops = self._crashed_pops & ~now.done & ((2 << deadline) - 1)
         if crashed_pops:
             earliest = (crashed_pops & -crashed_pops).bit_length() - 1  # the lowest bit
@@ -238,6 +241,7 @@ class Stack:
         # completed push that began more than the longest duration before it. `-1 << i` has all bits from i on.
         oldest_reachable = max(top_push - self._longest_duration, 0)
         not_buried = (-1 << oldest_reachable) | ~self._returned_pushes
+        # Keep the unused pushes that were invoked by the deadline.
         candidates = pushes & not_buried & ~now.done & ((2 << deadline) - 1)
 
         tried: list[tuple[int, int]] = []  # (push, its moment)
@@ -258,6 +262,9 @@ class Stack:
             push_moment = self._latest_moment(push, pop_moment, now.closed)
             if not self._forces_no_push_between(done, push_moment, pop_moment):
                 continue
+            # Skip this push if another push of the same element was tried that leaves at least as many possibilities.
+            # That holds if the other one got no earlier moment, began no earlier, and ended no later. But a crashed
+            # push cannot stand in for a completed one.
             if any(
                 operations[other].argument == element
                 and push_moment <= other_moment
@@ -266,7 +273,7 @@ class Stack:
                 and (operations[push].crashed or not operations[other].crashed)
                 for other, other_moment in tried
             ):
-                continue  # an equal push was tried that leaves at least as many possibilities
+                continue
             tried.append((push, push_moment))
 
             # No remaining push may be placed strictly between this push and its pop.
@@ -320,6 +327,7 @@ class Stack:
         elements follow, in the reverse order of their pops.
         """
         # Each event is (moment, whether the element outlasts the moment, a number that breaks ties, position).
+        # `move.push` and `move.pop` are positions of operations; `move.pushed` and `move.popped` are their moments.
         events: list[tuple[int, bool, int, int]] = []
         for number, move in enumerate(moves):
             if move.push != _NONE:

@@ -157,8 +157,8 @@ class Objects:
             # A call without a completion has an unknown outcome, like one that completed with `info`.
             outcome, result = ("info", None) if end == OPEN else (types[end], values[end])
             f, fast_path = fast_paths[functions[row]]
-            # A failed call did not happen. Only a cas that found another value reveals the state, and a call without
-            # a fast path is left for `_meaning` to decide.
+            # A failed call did not happen, so it is skipped. Two cases go on to `_meaning`, because they may reveal the
+            # state: a cas that found another value, and a call without a fast path, such as a pop that found nothing.
             if outcome == "fail" and fast_path != _NO_FAST_PATH and errors[end] != _MISMATCH:
                 continue
 
@@ -171,7 +171,8 @@ class Objects:
                 else:
                     _, argument, result = _split(calls.at(row), keyed)
 
-            called = ""  # the name in the history, if the model has a misleading one for it, as for a delete
+            # `called` stays empty unless the model's name would mislead in a message: a delete is a write of nil.
+            called = ""
             if outcome != "ok":
                 fast_path = _NO_FAST_PATH
             if type(result) in _PLAIN and (
@@ -200,7 +201,7 @@ class Objects:
                 if f in model.reads and (outcome == "info" or (result is None and self._skips_nil)):
                     continue  # a read whose result is unknown
 
-            # A process may also have a name instead of a number.
+            # A process that has a name instead of a number gets the number 0.
             process = processes[row] if isinstance(processes[row], int) else 0
             if outcome == "info":
                 operation = Operation(
@@ -362,8 +363,8 @@ def failed_writes(
     keyed = is_keyed(model, calls, keyed)
     calls = Calls.of(calls)
     types = calls.table.column("type")
-    # Select the rows by the column first, since that is faster than building a Call for each. A call without a
-    # completion has no valid row in `ends`, so its type is checked again.
+    # Select the rows by the column first, since that is faster than building a Call for each. For a call without a
+    # completion, `ends` holds OPEN, which picks an unrelated row. So the loop checks `call.type` again.
     for call in calls.only([row for row in calls.rows if types[calls.ends[row]] == "fail"]):
         if call.type == "fail" and call.invoke.value is not None and call.invoke.f not in model.reads:
             key, value, _ = _split(call, keyed)
@@ -424,8 +425,10 @@ def _meaning(
             f"{name} of {literal(invoked)}, but a {name} has no argument; if that is the key of an object,"
             f" write [{literal(invoked)}, nil]"
         )
+    # Some clients record the argument only in the completion. `model.blind` names the updates that reveal nothing
+    # about the state, such as a write, so the value of their completion can only be the argument.
     if invoked is None and outcome != "info" and f in model.blind and name not in _WITHOUT_ARGUMENT:
-        invoked = completed  # some clients record the argument only with the answer
+        invoked = completed
     if name in _STEPS:
         # An increment or a decrement becomes an addition. Its amount is 1 unless it has an argument.
         invoked = _STEPS[name] * (1 if invoked is None else _number(name, invoked))

@@ -12,14 +12,15 @@ from crosswind.checkers.linear.registers import Registers
 
 
 def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]:
-    """Extend the result of the register search to a full linearization, and return the positions of its operations.
+    """Complete the partial order that the register search found, and return the positions of the full linearization.
 
-    `found` lists, in order, the updates whose values other operations saw. Each comes with the rank of the return at
-    which the search chose it. A crashed operation is encoded as `-2 - c`, where c is the number of its class (its
-    group of equal operations).
+    The search orders only some of the writes and compare-and-sets. This function inserts the other operations. A read
+    goes to the first state that matches its result. A write that was never seen goes right before a concurrent write,
+    or to a point where it does not change the value.
 
-    The other operations are inserted as follows. A read goes to the first state that matches its result. A write that
-    was never seen goes right before a concurrent write, or to a point where it does not change the value.
+    found: a pair (update, rank) for each update that the search ordered. A rank is an index in the real-time order of
+           all invocations and returns, and the update takes effect just before the return that has this rank.
+           `_resolve_crashed` explains how an update is encoded
     """
     class_of, kinds, class_values, _ = problem.classes
     path = list(_resolve_crashed(problem, found))
@@ -64,7 +65,11 @@ def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]
 
 
 def _resolve_crashed(problem: Registers, found: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int]]:
-    """Yield the entries of `found`, replacing each class of crashed operations with its earliest unused operation."""
+    """Yield the entries of `found`, each with the position of an operation as its update.
+
+    In `found`, an update that completed is given by its position already. A crashed one is given as `-2 - c`, where c
+    is the number of its class (its group of equal operations). It becomes the earliest unused operation of that class.
+    """
     class_of, _, _, _ = problem.classes
     unused_by_class: dict[int, Iterator[int]] = {}
     for op, rank in found:

@@ -93,18 +93,18 @@ def append_by_content(operations: Sequence[Operation]) -> Decision | None:
         elif operation.returned != NEVER:
             reads.append(position)
 
-    # The longest read determines the order of the appends. As the witness of that order, it is part of every NO.
+    # The longest read determines the order of the appends. It is the evidence for that order, so every NO blames it.
     longest = max(reads, key=lambda position: len(operations[position].result or ()), default=None)
     content: tuple[Hashable, ...] = () if longest is None else operations[longest].result or ()
-    witnesses = () if longest is None else (longest,)
+    evidence = () if longest is None else (longest,)
 
     # The append of the n-th element has the place 2n, and a read of n elements has the place 2n + 1.
     place_of: dict[Hashable, int] = {}
     for nth, element in enumerate(content, 1):
         if element not in appends:
-            return no(BY_CONTENT, "never-appended", witnesses)
+            return no(BY_CONTENT, "never-appended", evidence)
         if element in place_of:
-            return no(BY_CONTENT, "duplicate-element", (*witnesses, appends[element]))
+            return no(BY_CONTENT, "duplicate-element", (*evidence, appends[element]))
         place_of[element] = 2 * nth
 
     places: list[int | None] = [None] * len(operations)
@@ -113,7 +113,7 @@ def append_by_content(operations: Sequence[Operation]) -> Decision | None:
         if seen != content[: len(seen)]:
             their_appends = [appends[element] for element in (*seen, *content) if element in appends]
             culprits = their_appends if len(their_appends) < _MAX_BLAMED_APPENDS else []
-            return no(BY_CONTENT, "incompatible-reads", (position, *witnesses, *culprits))
+            return no(BY_CONTENT, "incompatible-reads", (position, *evidence, *culprits))
         places[position] = 2 * len(seen) + 1
     for element, position in appends.items():
         # An acknowledged append that no read shows must come after all reads. A crashed one need not have happened.
@@ -127,7 +127,7 @@ def append_by_content(operations: Sequence[Operation]) -> Decision | None:
         lost = earlier.f == "append" and earlier.argument not in place_of
         return "lost-append" if lost else "stale-read"
 
-    return decide(BY_CONTENT, operations, places, kind_of_violation, witnesses)
+    return decide(BY_CONTENT, operations, places, kind_of_violation, evidence)
 
 
 def _is_list(read: Operation) -> bool:
@@ -141,8 +141,8 @@ def append_by_witness(operations: Sequence[Operation]) -> Decision | None:
     because another order may be valid where the order of the log indices is not.
     """
     # An operation's `witness` is the log index that it reported, or None.
-    indexed_appends: list[int] = []  # the appends that have one
-    # The other appends, by element. The latest comes first, so that pop() returns the earliest.
+    indexed_appends: list[int] = []  # the appends that reported a log index
+    # The crashed appends without an index, by element. The latest comes first, so that pop() returns the earliest.
     crashed_appends: dict[Hashable, list[int]] = {}
     reads: list[int] = []
     for position in sorted(range(len(operations)), key=lambda position: -operations[position].invoked):

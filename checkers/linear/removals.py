@@ -124,7 +124,7 @@ class Removals:
                     return None
                 removed.add(position)
                 if produced and not has_removed_change:
-                    # With the first operation that changed anything, all that may depend on any change must go too.
+                    # Once any update is removed, the operations that may depend on every update must be removed too.
                     has_removed_change = True
                     unvisited += self._depend_on_all
                 for name in produced:
@@ -132,7 +132,8 @@ class Removals:
                         removed_names.add(name)
                         unvisited += self._observers.get(name, ())
 
-            # Scanning the wide observers is slow, so it waits until nothing else is left to do.
+            # Operations that observed many names are not in `_observers`, so they must be scanned for the removed
+            # names. That is slow, so it waits until nothing else is left to do.
             if not unvisited:
                 remaining = (
                     position

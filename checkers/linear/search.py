@@ -44,7 +44,8 @@ def search(model: Model, operations: Sequence[Operation], limits: Limits) -> Dec
     if not is_register(model, operations):
         return wing_gong(model, operations, limits)
 
-    # A register is searched in plain Python first, until this process has spent enough on that to justify compiling.
+    # Compiling the search takes time. So registers are searched in plain Python until this process has visited
+    # PLAIN_CONFIGURATIONS configurations that way. A plain search that hits its limit goes on to the compiled one.
     easy_configurations = _EASY_CONFIGURATIONS_PER_OPERATION * len(operations)
     # The configurations that even an easy search needs count only in part, and those beyond them count in full.
     _plain_configurations_so_far += easy_configurations // _EASY_DISCOUNT

@@ -195,12 +195,13 @@ def _order_groups(
     for _ in groups:
         invocation_index = first_remaining(by_invocation, invocation_index)
         return_index = first_remaining(by_return, return_index)
-        # The group whose last invocation is earliest can come next, unless the group that returned first must precede
-        # it. If these two are the same group, it is compared with the second to return instead.
+        # Only two groups need to be considered as the next one. The first candidate is the group whose last invocation
+        # is earliest. It can come next unless the group that returned first must precede it, or is that same group.
         chosen = by_invocation[invocation_index]
         first_to_return = by_return[return_index]
         if chosen == first_to_return or last_invocation[chosen] > first_return[first_to_return]:
-            # Only the group that returned first can come next, and only if the second to return need not precede it.
+            # The second candidate is the group that returned first. If the group that returned second must precede
+            # it, each of the two must precede the other, and no order exists.
             chosen = first_to_return
             second_index = first_remaining(by_return, return_index + 1)
             if second_index < len(groups) and last_invocation[chosen] > first_return[by_return[second_index]]:

@@ -89,7 +89,8 @@ def take_turns(
     `search` is closed at the end.
     """
     rng = random.Random(0)
-    # `budget` and the `visited_…` variables count configurations. In each round, both kinds of search get the budget.
+    # `budget` and the `visited_…` variables count configurations. In each round, the main search gets the budget, and
+    # then the short searches together get it too, up to a cap. The budget doubles after each round.
     budget = short
     visited_by_short = 0
     with closing(search):

@@ -105,7 +105,7 @@ class WingGong(ResumableSearch):
         self._entries = [(-1, -1, False), *events, (NEVER, -1, False)]
         self._next = list(range(1, len(self._entries) + 1))
         self._previous = list(range(-1, len(self._entries) - 1))
-        # The entries of each operation.
+        # For each operation, the index in `_entries` of its invocation and of its return.
         self._invocation = [_HEAD] * len(operations)
         self._return = [_HEAD] * len(operations)
         for entry, (_, position, is_invocation) in enumerate(events, start=1):
@@ -114,6 +114,7 @@ class WingGong(ResumableSearch):
             else:
                 self._return[position] = entry
 
+        # Each operation's index in order of invocation, among the completed operations or among the crashed ones.
         self._number = self._numbered(returned)
         # Reads are tried first, and then the other operations in order of return.
         self._priority = [(op.f not in model.reads, op.returned) for op in operations]
@@ -181,11 +182,12 @@ class WingGong(ResumableSearch):
         state = self._state
         candidates, deadline = self._next_candidates()
         if self._random_priority is not None:
-            # Of equal operations, the one that returns first still has to come first. It is first among the
-            # candidates, so going backwards leaves it in the dict.
+            # This is a randomized search. Of equal operations, it must still take the one that returns first. That one
+            # is the first among the candidates, so going backwards leaves it in the dict.
             earliest = {self._outcome_id[position]: position for position in reversed(candidates)}
             candidates = sorted(earliest.values(), key=self._random_priority.__getitem__)
-            # Crashed operations that drew an early priority come before the completed ones.
+            # A crashed operation is tried before the completed ones if its random priority, which is a rank in time,
+            # is no later than the first remaining return.
             candidate_calls = {self._call_id[position] for position in candidates}
             for position, next_state in self._crashed_choices(deadline, candidate_calls):
                 _, drawn_rank = self._random_priority[position]

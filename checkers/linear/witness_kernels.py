@@ -248,9 +248,9 @@ def _settle_shown(appends: Appends, lists: Lists, culprits: Any) -> int:
         latest_element: Any = _NO_ELEMENT
         latest_index = NONE
         end = base[key] + lists.known[key]  # the slot after the list's longest read
-        for place in range(base[key], end):
-            slot = np.uint32(place)
-            element = np.uint32(shown[place])
+        for signed_slot in range(base[key], end):
+            slot = np.uint32(signed_slot)
+            element = np.uint32(shown[signed_slot])
             if element >= append_of.size or append_of[element] == NONE or rows[element, _LIST] != key:
                 culprits[0] = lists.longest[key]
                 return NEVER_APPENDED
@@ -260,7 +260,8 @@ def _settle_shown(appends: Appends, lists: Lists, culprits: Any) -> int:
                 return SHOWN_TWICE
             seen[element] = True
 
-            # The index is negative if the append reported none. The two ranks start neutral; `_compare` fills them in.
+            # The index is negative if the append reported none; `_settle_others` then corrects _INDEX_AFTER. No read
+            # has been recorded for the slot yet, so its ranks start as NEVER and NONE, which `_compare` replaces.
             index = rows[element, _INDEX]
             slots[slot, _INDEX_BEFORE] = latest_index
             slots[slot, _INDEX_AFTER] = index
@@ -284,7 +285,11 @@ def _settle_shown(appends: Appends, lists: Lists, culprits: Any) -> int:
 
 @njit(cache=True)
 def _settle_others(appends: Appends, lists: Lists, culprits: Any) -> int:
-    """Put the appends that no read shows after the longest read of their list, in order of their log indices."""
+    """Place the appends that no read shows, and then complete the column _INDEX_AFTER of all slots.
+
+    These appends go after the longest read of their list, in order of their log indices. Return YES, or the status of
+    the first append that cannot be placed. `culprits` then gets the positions of the operations concerned.
+    """
     append_of = appends.at
     rows = appends.rows
     slots = lists.slots
@@ -317,7 +322,9 @@ def _settle_others(appends: Appends, lists: Lists, culprits: Any) -> int:
         shown[free_slots[key]] = element
         free_slots[key] += 1
 
-    # A slot whose append reported no log index gets that of the next slot which has one.
+    # `_compare` needs _INDEX_AFTER to be the lowest log index at or after each slot. So far, a slot within the longest
+    # read has the index of its own append, which is negative if the append reported none. Going backwards, give such a
+    # slot the index of the next slot that has one.
     for key in range(ends.size):
         next_index = slots[ends[key], _INDEX_AFTER]
         for slot in range(ends[key] - 1, lists.base[key] - 1, -1):
@@ -368,8 +375,8 @@ def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, culprits:
         length = first[i + 1] - first[i]
         slot = np.uint32(begin + length)  # the first slot that the read does not show
         is_prefix = same(contents, first[i] - first[0], shown, begin, length)
-        # `witness` is the log index that the read reported, or -1. The read must show no append above that index, and
-        # lack none up to it.
+        # `witness` is the log index that the read reported, or -1. The read must show no append above that index. It
+        # must also lack none up to that index: the lowest index that it lacks is _INDEX_AFTER.
         shows_too_much = witness[i] >= 0 and slots[slot, _INDEX_BEFORE] > witness[i]
         if not is_prefix or shows_too_much or slots[slot, _INDEX_AFTER] <= witness[i]:
             read = calls.begin + i
@@ -411,12 +418,12 @@ def in_order(appends: Appends, lists: Lists, found: Any) -> int:
     for key in range(base.size - 1):
         last_invocation = NONE
         end = base[key] + lists.known[key]
-        for place in range(base[key], base[key + 1]):
-            slot = np.uint32(place)
-            element = np.uint32(shown[place])
+        for signed_slot in range(base[key], base[key + 1]):
+            slot = np.uint32(signed_slot)
+            element = np.uint32(shown[signed_slot])
 
             # First the reads that end right before this slot. No read ends after `end`, the end of the longest.
-            if place <= end:
+            if signed_slot <= end:
                 if slots[slot, _FIRST_RETURN] < last_invocation:
                     found[0] = slots[slot, _FIRST_RETURN]
                     found[1] = last_invocation

@@ -148,6 +148,7 @@ class Register:
 
         Call this method only once, because it empties the index.
         """
+        # The operations of chain i are members[starts[i] : starts[i + 1]].
         members, starts, first_returns, last_invocations = self._chains()
         # A chain "lasts" if its first return is before its last invocation. It then occupies the register for that
         # span. Any other chain can take effect in one instant, from its last invocation on.
@@ -164,6 +165,8 @@ class Register:
         after_span = len(order)
         for chain in sorted(range(1, len(moments)), key=moments.__getitem__):
             lasts = first_returns[chain] < last_invocations[chain]
+            # A chain with an operation that returned before the span ends cannot come after the span. It cannot come
+            # before the span either, because the chains are visited in the order of their moments.
             if first_returns[chain] < span_end:
                 reason = Reason.TWO_SPANS if lasts else Reason.INSIDE_A_SPAN
                 raise NoOrder(reason, self._roots[lasting_chain], self._roots[chain])

@@ -96,8 +96,8 @@ def _misplaced(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator
     appends_in_list_order = [
         appends[element][0] for element in _elements(read) if len(appends.get(element, ())) == 1
     ]
-    # An append is misplaced if it completed before the start of one that precedes it in the list. Of those that
-    # precede it, only the one that started last needs to be compared.
+    # An append is misplaced if it completed before the start of an append that stands earlier in the list. It is
+    # enough to compare it with the one that started last: latest_so_far[i] is that one among the first i + 1.
     latest_so_far = list(accumulate(appends_in_list_order, _later))
     for earlier, op in zip(latest_so_far[:-1], appends_in_list_order[1:], strict=True):
         if precedes(op, earlier):
@@ -145,7 +145,10 @@ def _diverging(reads: Sequence[Operation]) -> Iterator[Explanation]:
 
 
 def sets(scene: Scene) -> Iterator[Explanation]:
-    """Yield the contradictions in the history of a set."""
+    """Yield the contradictions in the history of a set.
+
+    `scene.core` holds the operations of the counterexample, and `scene.returned` selects completed ones among them.
+    """
     adds: defaultdict[Any, list[Operation]] = defaultdict(list)
     removes: defaultdict[Any, list[Operation]] = defaultdict(list)
     for op in sorted(scene.operations, key=lambda op: op.invoked):

@@ -43,9 +43,9 @@ def mutex(scene: Scene) -> Iterator[Explanation]:
 def _unbalanced(scene: Scene) -> Iterator[Explanation]:
     """Yield a contradiction where the counts of acquires and releases so far cannot belong to a lock.
 
-    At any time, a lock has been acquired as often as it has been released, or once more. At each return, the completed
-    operations of that kind (the fewest that took effect) are compared with the started operations of the opposite
-    kind (the most that took effect).
+    At any time, a lock has been acquired as often as it has been released, or once more. When an acquire returns, all
+    completed acquires have taken effect, and at most the releases that have started. These two counts are compared.
+    When a release returns, the completed releases are compared with the started acquires in the same way.
     """
     functions = ("acquire", "release")
     invocations = {f: sorted(op.invoked for op in scene.operations if op.f == f) for f in functions}
@@ -110,7 +110,7 @@ def reentrant_mutex(scene: Scene) -> Iterator[Explanation]:
 
 
 def _across_processes(scene: Scene, acquires: list[Operation]) -> Iterator[Explanation]:
-    """Yield the contradictions between acquires of different processes: they overlap, or their tokens do not grow.
+    """Yield a contradiction if two processes held the lock at once, or if the later holder got no greater token.
 
     The result of an acquire is its token.
     """
@@ -121,8 +121,8 @@ def _across_processes(scene: Scene, acquires: list[Operation]) -> Iterator[Expla
         if overlaps := list(_two_holders(acquire, other, held_until)):
             yield from overlaps
         elif other.result <= acquire.result and acquire.returned < held_until(other):
-            # `acquire` completed before `other` gave up the lock, and they do not overlap, so `acquire` came first.
-            # The token of `other` should therefore have been the greater one.
+            # `acquire` completed before the process of `other` began to release the lock. The two processes did not
+            # hold the lock at once, so `acquire` came first, and `other` should have got the greater token.
             yield Explanation(
                 "token-not-growing",
                 f"{outcome(other)}, but {with_process(acquire)}, which returned {value_text(acquire.result)},"

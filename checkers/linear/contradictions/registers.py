@@ -66,6 +66,7 @@ class Values:
     """
 
     def __init__(self, scene: Scene) -> None:
+        """Index the operations by the value that each wrote (`left`) or observed (`seen`), and the writes by time."""
         self._empty_is_nil = scene.model.name == "kv"
         # The texts that were appended. A string that ends with one of them may be the result of appends.
         appended = {op.argument for op in scene.operations if op.f == "append" and op.argument != ""}
@@ -83,6 +84,7 @@ class Values:
         self.core = scene.core
         self.changers = [op for op in scene.core if self.changes(op) and not op.crashed]
 
+        # The remaining lists let `overwritten` find, by bisection, a write that lies between two points in time.
         self._acknowledged = sorted(
             (op for writes in self.makers.values() for op in writes if not op.crashed),
             key=lambda op: op.invoked,
@@ -185,7 +187,10 @@ def _impossible(values: Values, observer: Operation) -> Iterator[Explanation]:
 
 
 def _stale(values: Values, observer: Operation, writes: list[Operation]) -> Iterator[Explanation]:
-    """Yield a contradiction if another write came between all `writes` of the value and the operation that saw it."""
+    """Yield a contradiction if the value that `observer` saw had been overwritten before `observer` started.
+
+    writes: the writes of that value that started before `observer` returned; none if it is the initial value
+    """
     value = values.seen(observer)
     # A crashed write has NEVER as its return, so no write counts as having started after it.
     last_written = max((op.returned for op in writes), default=-1)
@@ -399,6 +404,7 @@ def _impossible_misses(values: Values) -> Iterator[Explanation]:
     misses = [op for op in values.core if op.f == "miss" and not op.crashed]
     for miss in misses:
         value, _ = miss.argument
+        # Both tests can hold only on a kv key: the first if the cas expected "", and the second if it expected nil.
         if values.of(value) != value or values.ambiguous(value):
             continue
 
