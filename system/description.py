@@ -113,15 +113,16 @@ class Description:
             if value is not None:
                 attributes[name] = value
 
-        # A SQL client brings maintenance actions that change the schema. They are added here, and not listed by the
-        # systems that Crosswind includes, since a user's subclass of one may have a client without them. A user's
-        # system that lists its own maintenance actions keeps exactly those.
+        # A SQL client brings maintenance actions that change the schema. A system that Crosswind includes gets them
+        # besides its own actions. It cannot list them itself, since a user's subclass may replace its client by one
+        # that is not a SqlClient. A user's system gets them only if it lists no maintenance actions.
         if _is_sql(attributes.get("Client")):
             is_included = _class_of(system).__module__.startswith("crosswind.system.")
             if is_included or "maintenance" not in attributes:
                 attributes["maintenance"] = (*attributes.get("maintenance", ()), *SCHEMA_CHANGES)
 
-        # If another attribute defines the nodes, `roles` only groups them, and has no objects that start them.
+        # If `start`, `compose` or `nodes` defines the nodes, `roles` only groups their names. Otherwise each role is
+        # an object that starts its nodes, and gets a description of its own.
         parts = {}
         roles = attributes.get("roles")
         if attributes.keys().isdisjoint(("start", "compose", "nodes")) and isinstance(roles, Mapping):

@@ -47,7 +47,8 @@ PREVIOUS = "etcd-previous"
 def programs() -> dict[str, str]:
     """Return {version: etcd executable} for the previous and the current version, in that order.
 
-    If an executable is missing, the keys are "previous" and "current" instead of version numbers.
+    If an executable is missing, or the two do not report different versions, the keys are "previous" and "current"
+    instead of version numbers.
     """
     executables = {"previous": PREVIOUS, "current": "etcd"}
     if not all(map(shutil.which, executables.values())):
@@ -344,6 +345,7 @@ class Watch:
                 events += result.get("events", ())
                 if oldest := int(result.get("compact_revision", 0)):
                     self._error = Compacted(oldest)
+                # An answer without a result is an error, such as the one that `_read` adds when the connection closes.
                 elif not result or result.get("canceled"):
                     self._error = ConnectionError(f"the watch ended: {answer.get('error', answer)}")
         if self._error and not events:
@@ -398,7 +400,8 @@ def connect(address: Address) -> http.client.HTTPConnection:
 def post(connection: http.client.HTTPConnection, path: str, request: dict[str, Any]) -> dict[str, Any]:
     """Send one request, and return the decoded answer.
 
-    Errors are recognised by the HTTP status, since that is the only sign that all versions of etcd share.
+    Only the HTTP status tells an error from a success in all versions of etcd. Raises Fail if the error's message is
+    in REFUSED, and ConnectionError for any other error.
     """
     connection.request("POST", f"{API}/{path}", json.dumps(request))
     response = connection.getresponse()

@@ -133,7 +133,7 @@ def load(word: str, kind: Kind = SYSTEM) -> Any:
     if isinstance(word, Reference):
         # A Reference holds its object already, so nothing needs to be imported.
         if not kind.fits(word.thing):
-            # `kind.expected` lists what such a class must have. Its first item is enough here.
+            # For a check, `kind.expected` ends in ", and no such function", which does not fit into this message.
             expected = kind.expected.partition(",")[0]
             raise LoadError(
                 f"{name} is not a {kind.flag}: expected a class with {expected}{_hint(kind, word.thing)}"

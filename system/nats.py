@@ -303,6 +303,7 @@ class Connection:
             raise ConnectionError(str(error)) from None
 
     async def _connect(self, address: Address) -> None:
+        """Connect to the server. Raises ConnectionError if nats-py needs more than one attempt."""
         # This future tells waiting requests that the connection has ended. It is cancelled instead of resolved, because
         # both callbacks may run, and only cancelling works more than once.
         self._closed = self._loop.create_future()
@@ -319,7 +320,8 @@ class Connection:
             closed_cb=on_end,
             error_cb=on_end,
         )
-        # nats-py may have connected at its second attempt. But then `error_cb` has already used up the future.
+        # nats-py may have connected at its second attempt. In that case `error_cb` has already cancelled `_closed`,
+        # and every request would take the connection for closed.
         if self._closed.done():
             raise ConnectionError("the first attempt to connect failed")
 
@@ -379,8 +381,8 @@ class Consumer:
                     self._received_count += 1
                     sent_count = message.metadata.sequence.consumer
                     position = message.metadata.sequence.stream
-                    # A replica that is behind the wanted start begins at its own end instead. So skip early messages,
-                    # but only until the wanted start is reached.
+                    # A replica that is behind the wanted start begins at its own end instead, so its early messages
+                    # are skipped. Once the start is reached, 0 turns this filter off, and the checker sees every event.
                     if position >= self._first_position:
                         self._first_position = 0
                         events.append((position, message.data))

@@ -127,7 +127,8 @@ class Program:
         if node.version:
             values["version"] = node.version
         for name, addresses in addresses_by_name.items():
-            # Without a port's name, a placeholder means the first port. So that port is written last.
+            # For the name "db" with the port "sql", the keys are "db" and "db.sql", each also with ".host" and ".port".
+            # "db" alone must mean the first port. Each port overwrites that key, so the ports are taken in reverse.
             for port_name, address in reversed(list(addresses.items())):
                 for key in (name, f"{name}.{port_name}"):
                     values |= {key: address, f"{key}.host": address.host, f"{key}.port": address.port}

@@ -358,7 +358,7 @@ class Connection:
     def __init__(self, address: Address) -> None:
         redis = library("redis")
         # Do not send the library's name and version: that costs two round trips for each connection.
-        # The options for that depend on the version of redis-py. They are set to None below.
+        # The options for that depend on the version of redis-py. `dict.fromkeys` below sets each of them to None.
         identity_options = ["driver_info"] if hasattr(redis, "DriverInfo") else ["lib_name", "lib_version"]
         self.redis = redis.Connection(
             host=address.host,

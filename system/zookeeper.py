@@ -102,7 +102,8 @@ class Zookeeper(System):
             "zoo.cfg",
         ]
 
-        # This file, run as a script, is the SOCKS proxy (see the function `relay`).
+        # This file, run as a script, is the SOCKS proxy (see the function `relay`). It gets one argument for each
+        # server, in the form "listen host=public host".
         redirections = [f"{other.listen['relay'].host}={other.address['relay'].host}" for other in nodes]
         relay_command = [sys.executable, "-P", __file__, relay, *redirections]
         return Start(
@@ -146,6 +147,7 @@ class Zookeeper(System):
                 self.kazoo.start(timeout=2)
             except self.kazoo.handler.timeout_exception:
                 raise TimeoutError("the server opened no session") from None
+            # If a user's subclass overrides a method that sends raw requests, kazoo's requests must go through it.
             self._use_overrides()
 
         def close(self) -> None:

@@ -25,7 +25,7 @@ MAX_REMEMBERED_KEYS = 64
 class DeletedKeys:
     """A source of operations on keys that are written once and then deleted.
 
-    make: a function that returns a new value to write
+    new_value: a function that returns a new value to write
     """
 
     def __init__(self, keys: KeySpace, new_value: Callable[[Random], Value]) -> None:

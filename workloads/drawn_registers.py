@@ -18,8 +18,8 @@ WEIGHTS = {"read": 35, "write": 25, "cas": 40}
 EXPECTS_LATEST = 0.85
 # The share of compare-and-sets on an empty register that expect a value, if `misses_empty` is set.
 EXPECTS_A_VALUE = 0.5
-# The share of deletes on every other register. The others have none, since a delete with an unknown outcome would
-# excuse a lost value.
+# The share of operations that delete, on registers with an odd number. The other registers are never deleted, since a
+# delete with an unknown outcome would excuse a lost value.
 DELETE_SHARE = 0.08
 
 

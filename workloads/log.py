@@ -172,6 +172,7 @@ class Logs(Workload):
 
         If the client has no `begin` method, the operation has only one step.
         """
+        # `recorded` removes the abort step, which is carried out below.
         results = await self._run_steps(client, consumer, self.recorded(steps))
         poll_results = [result for result in results if result[0] == "poll"]
         has_records = any(records for _, records in poll_results)
@@ -198,7 +199,9 @@ class Logs(Workload):
         if consumer.origin.load:
             await self._update_consumer(client, consumer, has_records=has_records)
         if not has_records and len(poll_results) == len(results):
-            raise Fail(NO_RECORD)  # an empty poll must not count as proof that the system serves
+            # The operation sent nothing, and all its polls were empty. It must not count as proof that the system
+            # serves.
+            raise Fail(NO_RECORD)
 
         # Remember the acknowledged offsets, so that consumers can be assigned to recent ones.
         for result in results:
@@ -244,8 +247,9 @@ class Logs(Workload):
         except (Fail, ShapeError):
             raise
         except client.uncertain as error:
-            # `client.uncertain` are the errors that leave a request's outcome unknown. But steps that are never
-            # committed have no effect. Closing the client ensures that, so the operation has certainly failed.
+            # `client.uncertain` are the errors that leave a request's outcome unknown. But a step that needs a commit
+            # has no effect without one. Closing the client rules the commit out, so the operation has certainly failed.
+            # In a transaction all steps need a commit. Without transactions only a poll does, if the client commits.
             needs_commit = "begin" in self._optional_methods or (
                 "commit" in self._optional_methods and steps == [["poll"]]
             )
@@ -305,11 +309,12 @@ class Logs(Workload):
     def drains(self, *, first: bool) -> Sequence[Drain]:
         """Return the final reads, which poll every partition from its start up to a marker record.
 
-        A marker is sent after all other records. If `first` is true, the final reads also send the markers, and the
-        consumer group polls up to the markers too.
+        A marker is sent after all other records. `first` is true in the first round of final reads. Only that round
+        sends the markers, and lets the consumer group poll up to them too.
         """
         self.long_drain_s = self._last_value / RECORDS_A_SECOND
         assign_from_start = "assign", {str(key): 0 for key in PARTITIONS}
+        # The caller of a drain supplies the one argument that these partials leave open: the client.
         poll_to_markers = partial(self._poll_to_markers, asyncio.get_running_loop().time)
         drains = [
             # The second argument is the name that messages use for the consumer.
@@ -388,8 +393,8 @@ class Logs(Workload):
     def _await_redeliveries(self, now_s: Callable[[], float]) -> Reads:
         """Poll until the group has received every stored record. Give up after `catch_up_s` seconds without progress.
 
-        The checker judges any records that are still missing. A competing consumer may have taken a record without
-        acknowledging it. Such a record is redelivered only after a timeout, so it can arrive after the marker records.
+        A competing consumer may have taken a record without acknowledging it. Such a record is redelivered only after
+        a timeout, so it can arrive after the marker records. The checker judges any records that are still missing.
         """
         missing_values = self._stored_values - self._group_values
         last_progress_s = now_s()
@@ -397,6 +402,7 @@ class Logs(Workload):
         while missing_values and poll_started_s - last_progress_s < self.catch_up_s:
             poll_started_s = now_s()
             yield "poll", [["poll"]]
+            # `_track_values` has added the polled values to `_group_values` by now.
             if arrived_values := missing_values & self._group_values:
                 missing_values -= arrived_values
                 last_progress_s = now_s()

@@ -40,8 +40,8 @@ class OwnWorkload(Workload):
         self.methods = frozenset(methods)
         self.threaded = getattr(own, "threaded", False) is True
 
-        # If only its holder can release a lock, a client that was closed would hold it for the rest of the run.
-        # So `last` makes such a client release the lock first.
+        # A model with `by_process` lets only the holder release a lock. A client that is closed while it holds such
+        # a lock would keep it for the rest of the run, so the method `last` makes the client release it first.
         model = LINEAR_MODELS.get(str(getattr(own, "model", "")))
         self._releases = _RELEASES if model is not None and model.by_process else {}
         self._pending_releases: WeakKeyDictionary[Any, tuple[str, Value]] = WeakKeyDictionary()
@@ -104,6 +104,7 @@ class OwnWorkload(Workload):
         if self._releases.get(f) in self.methods and result is not False:
             self._pending_releases[client] = self._releases[f], value
         if self._sessions and self._on_answer:
+            # `plain` makes copies, so that the user's method cannot change what the history records.
             self._on_answer(self._sessions[client], f, plain(recorded), plain(result))
         return completion_value(recorded, result)
 
@@ -140,6 +141,7 @@ class OwnWorkload(Workload):
                 return
             recorded = plain(value)
             completion = yield f, value
+            # The user's generator gets the method's result, without the argument that a completion may also hold.
             result = result_of(recorded, completion)
 
     def probe(self) -> None:
@@ -149,7 +151,10 @@ class OwnWorkload(Workload):
         """
 
     def _checked(self, source: str, operation: object) -> tuple[str, Value]:
-        """Convert an operation that the user's method `source` has given into (method, argument). Raises ShapeError."""
+        """Convert an operation that the user's method `source` has given into (method, argument). Raises ShapeError.
+
+        "read" and ("read",) give ("read", None). ("add", 1) stays as it is. ("put", "k", 1) gives ("put", ("k", 1)).
+        """
         match operation:
             case str(f) | (str(f),):
                 value = None

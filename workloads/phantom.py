@@ -89,7 +89,7 @@ class Phantoms(Workload):
         self._block_count = LIVE_BLOCKS
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
-        """Draw a transaction that reads a range of rows, and then reads again or writes within that range.
+        """Draw a transaction that reads a range of rows, and then reads again or writes, mostly within that range.
 
         A block is a stretch of row numbers. Each transaction stays in one, so that transactions often conflict.
         """

@@ -111,6 +111,7 @@ class Sets(Deleting):
         except Fail:  # a read that is refused, for example by a follower, must not use up the budget
             self._read_budget += cost
             raise
+        # The spare elements only served to test the client's `remove`, and must not appear in the history.
         if self._spares:
             members = [element for element in members if element not in self._spares]
         if self.deletes:

@@ -79,7 +79,8 @@ class Watches(Workload):
         """Run a publish or a poll. A poll returns its batches: the events that it got from each subscription.
 
         A poll's value says where it reads. REPLAY reads the whole log with a new subscription. CATCH_UP reads to the
-        end with the client's own subscription. Any other value polls once, and is the `jump` of `_watcher`.
+        end with the client's own subscription. None polls that subscription once. A number in [0, 1) also polls once,
+        but may first subscribe anew at a recent position, which the number selects.
         """
         batches: Batches = []
         client_errors: tuple[type[Exception], ...] = (Fail, *client.uncertain)
@@ -95,6 +96,7 @@ class Watches(Workload):
         except client_errors as error:  # the connection is closed, and the subscription with it
             if watcher := self._watchers.pop(client, None):
                 self._interrupted_positions.append(watcher.position)
+            # Events that arrived before the error must reach the history, so the exception carries them.
             if any(batch["events"] for batch in batches):
                 raise Unfinished(str(error) or type(error).__name__, batches) from None
             raise
@@ -130,6 +132,7 @@ class Watches(Workload):
         """
         if client not in self._watchers:
             if len(self._watchers) >= MAX_WATCHERS:
+                # This subscription is not stored, so it serves only one poll.
                 return _Watcher(max(0, self._newest_position))
             start = (
                 self._interrupted_positions.popleft()
@@ -147,7 +150,7 @@ class Watches(Workload):
     async def _poll(self, client: Any, watcher: _Watcher, batches: Batches) -> list[list[Any]]:
         """Poll once, and return the events. Also add them to the last batch in `batches`.
 
-        If the client is not subscribed, subscribe first and start a new batch.
+        If the client is not subscribed, subscribe first. Start a new batch in that case, or if there is no batch yet.
         """
         if not (batches and watcher.subscribed):
             batches.append({"from": watcher.position, "events": []})
@@ -158,6 +161,7 @@ class Watches(Workload):
             events = _parse_events(await client.poll())
         except Compacted as refusal:
             # The system has deleted the events before `refusal.oldest`, so the watcher must go on from there.
+            # The refusal contradicts itself if the watcher's position is not among the deleted ones.
             if refusal.oldest <= watcher.position:
                 raise Fail(
                     f"position {watcher.position} was refused as compacted, although only {refusal}"

@@ -87,7 +87,8 @@ class MySQL:
         # user's settings may lead out of the data directory, and a subclass may write other settings.
         has_path_setting = any("/" in str(value) for value in self.settings.values())
         if type(self).start is MySQL.start and not has_path_setting:
-            # What identifies the cached copy must leave out all that differs from node to node.
+            # `copying` picks the cached copy by a hash of its argument `settings`. So that all nodes share one copy,
+            # that argument leaves out the paths and addresses that differ from node to node.
             per_node_names = ("datadir", "tmpdir", "bind_address", "port", "secure_file_priv")
             shared_settings = {name: value for name, value in settings.items() if name not in per_node_names}
             shared_arguments = [argument for argument in setup if argument != config_flag]

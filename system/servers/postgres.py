@@ -72,7 +72,7 @@ class Postgres:
             self.user,
             "data",
         ]
-        # Copy a cached data directory instead of running initdb each time. Its arguments identify the copy.
+        # Copy a cached data directory instead of running initdb each time. The arguments of initdb select the copy.
         # A subclass that overrides this method gets the plain command, since it may read or change that command.
         if type(self).start is Postgres.start:
             setup = copying(setup, server, settings=setup)

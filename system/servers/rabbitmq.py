@@ -63,6 +63,7 @@ class RabbitMQ:
             "RABBITMQ_MNESIA_BASE": node.directory / "data",
             "RABBITMQ_LOG_BASE": node.directory,
             "RABBITMQ_LOGS": "-",
+            # These variables pass the flags in _ERLANG, and make the broker list its queues on the port "census".
             **rabbitmq_census.variables(node.listen["amqp"].host, _ERLANG),
         }
         config = "".join(

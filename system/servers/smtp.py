@@ -34,8 +34,8 @@ async def _serve(host: str, port: int) -> None:
             enable_SMTPUTF8=True,
             auth_require_tls=False,
             authenticator=lambda *_: AuthResult(success=True),
-            timeout=24
-            * 3600,  # An application's pooled connection may be idle for long while others are tested.
+            # An application's pooled connection may be idle for a long time while other requests are tested.
+            timeout=24 * 3600,
         )
 
     SMTP.line_length_limit = 1 << 20  # usual servers accept longer lines than the standard allows

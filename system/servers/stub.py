@@ -70,7 +70,8 @@ class _Handler(SimpleHTTPRequestHandler):
             self.close_connection = True
             return
 
-        # Some clients declare a form and send JSON. So the body counts as a form only if its fields cover all of it.
+        # Some clients declare a form and send JSON. So the body counts as a form only if it does not begin like JSON,
+        # and if each part between two "&" became a field with a name of its own. Otherwise the text is recorded.
         text = data.decode(errors="backslashreplace")
         form_fields = []
         if "x-www-form-urlencoded" in self.headers.get("Content-Type", ""):

@@ -52,7 +52,7 @@ def copying(setup: Sequence[object], server: Path, settings: object) -> Sequence
     if not is_private_folder:
         return setup
 
-    # The template's name depends on everything that could change the data.
+    # The cached copy is a tar archive, called a template. Its name depends on everything that could change the data.
     variables = sorted(
         (name, value) for name, value in os.environ.items() if name.startswith(_VARIABLE_PREFIXES)
     )
@@ -60,6 +60,8 @@ def copying(setup: Sequence[object], server: Path, settings: object) -> Sequence
     key = repr((server, server_stat.st_size, server_stat.st_ctime_ns, settings, variables, machine))
     template = folder / f"{server.name}-{hashlib.sha256(key.encode()).hexdigest()[:16]}.tar"
 
+    # The script skips the cache if the node sees a different folder under this path, as on another machine, or if a
+    # caller has changed the arguments at the end of the returned command.
     folder_identity = f"{folder_stat.st_dev}:{folder_stat.st_ino}"
     expected_command = " ".join(map(str, setup))
     return ["sh", "-c", _SCRIPT, "setup", template, folder_identity, expected_command, *setup]

@@ -36,7 +36,9 @@ class SqlClient(SqlConnection):
 
     variations: Collection[str] = VARIATIONS
     _sql_schema = Schema()
-    _is_managed = True  # whether runs reset its tables, vary its statements and record them
+    # Whether runs reset this client's tables, vary its statements and record them. `IncludedClient` turns this off for
+    # a user's subclass that may send SQL of its own.
+    _is_managed = True
 
     @cached_property
     def _varied(self) -> Statements:

@@ -97,13 +97,15 @@ class SqlConnection:
         return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
 
     def _is_refused_by_standby(self, error: Exception) -> bool:
-        """Return whether PostgreSQL lacks a feature, such as the level serializable, only because it is a standby."""
+        """Return whether PostgreSQL refused a feature, such as the level serializable, only since it is a standby."""
         if self.dialect.lower() != "postgresql" or sqlstate(error) != FEATURE_NOT_SUPPORTED:
             return False
-        if "hot standby" in str(error):  # the node may have been promoted since
+        # Trust the error's text first, since the node may have been promoted after it sent the error.
+        if "hot standby" in str(error):
             return True
 
-        # The server may speak another language. SHOW needs no snapshot, so it works at any level.
+        # The text may be in another language, so ask the server whether it is read-only. SHOW needs no snapshot, so it
+        # works at any isolation level.
         try:
             with contextlib.closing(self.db.cursor()) as cursor:
                 cursor.execute("ROLLBACK")
@@ -112,7 +114,8 @@ class SqlConnection:
         except Exception as check_error:
             if not is_from_driver(check_error):
                 raise
-            # If the connection is lost, the next node shows whether the statement is supported.
+            # The check itself has failed, for example because the connection is lost. Assume a standby. If the feature
+            # is really missing, a later attempt will show that.
             return not is_unsupported(check_error)
         return "on" in (row.values() if isinstance(row, dict) else row)
 

@@ -28,7 +28,8 @@ def change_schema(
 ) -> str:
     """Change the schema of a random table that is in use, and return the statement that succeeded.
 
-    An action, such as adding an index, has several statements that are tried in turn. Raises Fail or ConnectionError.
+    The action's statements are tried in turn until one succeeds. For example, "change_index" creates an index, or drops
+    it if it exists already. Raises Fail or ConnectionError.
     """
     dialect = DIALECTS[client_class.dialect.lower()]
     errors = []

@@ -115,9 +115,9 @@ class Statements:
     def move(self, table: Table, row: int, to: int | None, seen: Collection[int]) -> None:
         """Give a row another number, or delete it if `to` is None.
 
-        Raises Fail if the row is missing, unless it is in `seen`, the rows that the transaction has read. Only this
-        transaction removes the row, so it cannot rightly vanish after it was read. The transaction then goes on, so
-        that the checkers find its write lost.
+        Raises Fail if the row is missing, unless it is in `seen`, the rows that this transaction has read. No other
+        transaction removes this row, so a row that vanishes after it was read is a bug of the database. In that case
+        the transaction goes on, so that the checkers report its write as lost.
         """
         # A row's number is in the secondary key `sk`, and also in the primary key `id` if that identifies the rows.
         where = f"WHERE {self._row_column} = %s"
