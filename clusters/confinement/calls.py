@@ -189,9 +189,10 @@ class HeldCall:
             ):
                 borrowed_fd = libc("syscall", _PIDFD_GETFD, process, fd, 0)
 
-        own_family = socket.AF_INET if family == socket.AF_UNIX else family
+        # The server listens on TCP, so a Unix socket is replaced by an IPv4 socket.
+        tcp_family = socket.AF_INET if family == socket.AF_UNIX else family
         # This wraps the borrowed descriptor. If there is none, it creates a new socket.
-        with socket.socket(own_family, fileno=borrowed_fd) as sock:
+        with socket.socket(tcp_family, fileno=borrowed_fd) as sock:
             if family == socket.AF_INET6:
                 host = f"::ffff:{host}"
                 with contextlib.suppress(OSError):  # it is connected already

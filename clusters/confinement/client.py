@@ -97,7 +97,7 @@ class Sandbox:
         return []
 
     def command(self, command: Sequence[object], policy: Policy) -> list[str]:
-        """Return a command that runs the given one confined. That one must first change its directory."""
+        """Return a command line that runs `command` confined. `command` must begin by changing its directory."""
         launcher = [sys.executable, "-I", "-S", enter.__file__, self._directory, json.dumps(asdict(policy))]
         return [
             *launcher,

@@ -121,6 +121,7 @@ class Connections:
         # A role is a store or a service that Crosswind has started. Calls to a role's address go on, and so does DNS.
         if f"{host}:{port}" in policy.leads.values() or port == _DNS_PORT:
             return None
+        # `source` is the address that this machine would call from, or "" if it has no route to the host.
         source = host if host.startswith("127.") or host == "::1" else _source_for(host)
         is_this_machine = source == host  # A machine calls an address of its own from that same address.
         # A call to a role's usual local port, such as localhost:5432, is led to the role. Crosswind's own addresses,
@@ -161,7 +162,7 @@ class Connections:
         role_address = None  # the "ip:port" of the role that this socket stands for, if any
         if name.startswith("\0"):  # an abstract socket, which has no file
             name = name.rstrip("\0").replace("\0", "@")
-            is_new = True
+            may_be_own = True
             listeners = {server.inode for server in _unix_servers() if server.name == name}
         else:
             path = call.absolute(name.partition("\0")[0])
@@ -175,18 +176,19 @@ class Connections:
                     raise
                 return call.connect_to(role_address, socket.AF_UNIX)
             name = str(path)
-            is_new = status.st_ctime >= self._started_s
+            may_be_own = status.st_ctime >= self._started_s
             # The kernel reports only the low 32 bits of the file's inode number.
             listeners = {server.inode for server in _unix_servers() if server.file == status.st_ino % 2**32}
 
-        # The kernel does not list the sockets of other network namespaces, so an old file counts as foreign.
-        if (is_new and self._are_own(listeners)) or OF_THE_MACHINE.match(name):
+        # The kernel does not list the sockets of other network namespaces, so the listeners alone prove nothing.
+        # A socket whose file is older than this warden therefore never counts as the exploration's own.
+        if (may_be_own and self._are_own(listeners)) or OF_THE_MACHINE.match(name):
             return None
         if role_address:
             return call.connect_to(role_address, socket.AF_UNIX)
         is_allowed = policy.is_recorded or name in policy.may_reach
-        # A new socket without a listener reaches no server, so a call to it is not noted.
-        if listeners or not is_new:
+        # Note the call only if it could have reached a server: one is listening, or an older file may hide one.
+        if listeners or not may_be_own:
             self._note(policy.name, name, is_allowed)
         return None if is_allowed else errno.ECONNREFUSED
 

@@ -120,7 +120,9 @@ def dial(directory: str) -> socket.socket:
 
 
 def enter(directory: str, policy: str) -> None:
-    """Confine this process, which must have one thread. It must then change its directory. Raises OSError.
+    """Confine this process, which must have one thread. Raises OSError.
+
+    Afterwards the caller must change its working directory, so that it lies in the view.
 
     directory: the warden's directory, which holds its socket
     policy:    a `Policy` as JSON, which says what the process may reach
@@ -139,7 +141,8 @@ def enter(directory: str, policy: str) -> None:
             os.close(view_fd)
 
         # Install the filter, send its descriptor to the warden, and wait until the warden traces this process.
-        if plan["held"]:  # These are the system calls that must wait for the warden's decision.
+        # "held" lists the system calls that must wait for the warden's decision.
+        if plan["held"]:
             # Where Yama is active, only ancestors may trace a process without its consent.
             _LIBC.prctl(_SET_PTRACER, ctypes.c_long(_ANY_PTRACER), 0, 0, 0)
             filter_fd = install_filter(plan["held"])

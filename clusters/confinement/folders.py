@@ -33,10 +33,16 @@ class Folders:
         may_write: Sequence[str],
         sockets: Sequence[str] = (),
     ) -> None:
+        """Sort the given paths into the attributes that the class's docstring lists.
+
+        projects: the application's folders, the main one first
+        others:   more folders of which programs get a private version
+        """
         self.sockets = [real(path) for path in sockets]
         self.may_write = [*map(real, may_write), real(scratch.own_directory())]
         temporary = {real(path) for path in ("/tmp", "/var/tmp", "/dev", "/dev/shm", "/proc")}
         main_project = real(projects[0])
+        # Folders such as / and /tmp are too large to be searched and copied as a project.
         too_large = _too_large(temporary, main_project)
 
         # Keep the given folders that exist, except / (which has no name) and those that programs may really write.

@@ -92,12 +92,14 @@ def build(folders: Folders, tree: Path) -> list[int]:
 def _sockets(folders: Folders) -> set[Path]:
     """Return the Unix sockets that need a mount of their own, because none can be reached through an overlay.
 
-    Abandoned sockets and those of the project get no mount, so that a service can replace them.
+    The sockets of the projects get no mount, so that a service can replace them. For the same reason, the file system
+    is not searched for sockets, which would also find abandoned ones. Only /run is searched, for certain names.
     """
     paths = set(folders.sockets)
     with contextlib.suppress(OSError):
         paths.update(real(sock.name) for sock in sockets.unix() if sock.name.startswith("/"))
-    # The kernel does not list the sockets of other network namespaces.
+    # The kernel lists the sockets that are open, but not those of other network namespaces. So also look in /run for
+    # the machine's own services, whose paths match `OF_THE_MACHINE`. Stop after `MOST_READ` entries.
     in_run = itertools.islice(walk("/run"), MOST_READ)
     paths.update(Path(entry) for entry in in_run if OF_THE_MACHINE.match(entry.path))
     return {

@@ -50,6 +50,12 @@ class Warden:
     def __init__(
         self, directory: Path, folders: Folders, log: str, strangers: Sequence[int], write_log: str
     ) -> None:
+        """Build the view of the files in `directory`, and listen there for requests.
+
+        log:       gets a line of JSON for each outside server that a program calls
+        strangers: pids of children of the warden's parent that do not belong to the exploration
+        write_log: gets a line of JSON for each write that only the confinement has prevented
+        """
         self._refused_writes = RefusedWrites(folders, Path(write_log))
         self._directory = directory
         self._folders = folders
@@ -64,6 +70,7 @@ class Warden:
         self._held_syscalls: set[int] = set()
         self._owner = os.getppid()
         self.lacks = dict[str, str]()
+        # This only finds out whether seccomp works here. If it does not, `lacks` gets the reason.
         self._try_in_child("seccomp", _probe)
 
         # Build the view from overlays if that is possible, and otherwise from copies.
@@ -117,8 +124,9 @@ class Warden:
 
     def serve(self) -> None:
         """Handle events until standard input has a byte or ends."""
+        # Orphaned descendants become the warden's children, so that it can still find and kill them at the end.
         enter.libc("prctl", _SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-        # A handler for SIGCHLD would interrupt the warden's own system calls.
+        # SIGCHLD is blocked and read from a descriptor, because a handler would interrupt the warden's system calls.
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
         signal_set = struct.pack("Q120x", 1 << (signal.SIGCHLD - 1))  # a sigset_t that holds only SIGCHLD
         signals = enter.libc("signalfd", -1, signal_set, 0)
@@ -243,6 +251,7 @@ class Warden:
     def _decision(self, call: HeldCall, policy: Policy) -> int | None:
         """Return None to let a held call go on, 0 if it is done, or the errno with which it fails."""
         # Writes are only noted here. The view or Landlock keeps them from the user's files.
+        # WRITES create, open for writing, rename or remove a file. WATCHED are these, and also `mkdir` and `bind`.
         uses_landlock = "overlay" in self.lacks and self._view_fds
         if call.number in WATCHED and uses_landlock:
             self._refused_writes.inspect(call, policy.name)

@@ -139,7 +139,7 @@ def make(
     users:      the user's file, as `read` returns it
     ports:      the nodes' ports to publish for clients on this machine; the engine chooses the published numbers
     keep_ports: whether to also publish the ports that the file publishes, with the same numbers
-    side:       an additional service, which gets the name SIDE
+    side:       the definition of the helper container that injects faults; it is added as the service SIDE
     """
     file = copy.deepcopy(users)
     labels = {OWNER_LABEL: OWNER}
@@ -156,7 +156,8 @@ def make(
     node_services = {service for service, _ in nodes.values()}
     for name, service in file["services"].items():
         service["labels"] = {**service.get("labels", {}), **labels}
-        service.pop("profiles", None)  # Compose has left out the services of other profiles
+        # `read` returns only the services of active profiles, and all of those must start in the copy.
+        service.pop("profiles", None)
         # This is the name that Compose gives to an image which the user builds.
         service.setdefault("image", f"{users['name']}-{name}")
         _replace_name_by_aliases(service, name, users)
@@ -244,6 +245,7 @@ def _protect_image_tags(services: Collection[Facts]) -> None:
         if copy_tag := copy_tags.get(service["image"].removesuffix(":latest")):
             service.update(image=copy_tag, pull_policy="never")
         elif service.get("pull_policy") not in ("never", "build"):
+            # With the default policy, only missing images are pulled, so the user's tags stay as they are.
             service.pop("pull_policy", None)
 
 

@@ -142,6 +142,7 @@ def stack_of(
     """Build a Stack from the output of `docker compose config`. Raises ClusterError.
 
     corrections: the user's `services`, which overrides the kinds and logins that are guessed
+    may_reach:   the user's list of outside hosts. Only its type is checked here
     images:      returns the `Config` of a service's image
     is_dry:      whether the stack is only to be shown. Then unsafe settings go into `refusals`, and raise no error
     """
@@ -209,7 +210,7 @@ def _settings_of_services(user_file: Facts, images: Callable[[Facts], Facts]) ->
 
 
 def _classify(settings: Settings, correction: Mapping[str, Any]) -> Service:
-    """Return a service with its kind, and with the gap that it causes if it is a store that Crosswind cannot handle."""
+    """Return a service with its kind. A store that Crosswind cannot read or reset gets a `gap`, which says so."""
     service = _build_service(settings, correction)
     if service.login:  # Only a store whose protocol Crosswind knows has a login.
         # A store with replicas cannot be reset alone, so it counts as unsupported.
@@ -225,6 +226,7 @@ def _classify(settings: Settings, correction: Mapping[str, Any]) -> Service:
     if unsupported_store:
         gap = f"{settings.name} ({unsupported_store}) is a store that Crosswind can neither read nor reset"
         return replace(service, kind="server", login=None, gap=gap, is_store=True)
+    # If the user has not given the kind, an image that Crosswind does not know may be a store too.
     if "kind" not in correction and compose_stores.is_unknown_image(settings):
         return replace(service, unknown_image=_unknown_image_gap(settings))
     return service
@@ -307,6 +309,7 @@ def _guess_kind(settings: Settings) -> str:
     dependencies = [other.get("depends_on", {}).get(name, {}) for other in all_services.values()]
     if any(dependency.get("condition") == "service_completed_successfully" for dependency in dependencies):
         return "once"
+    # A service that only runs such commands prepares files for the others, and then ends.
     if settings.programs and set(settings.programs) <= {"chown", "chmod", "mkdir", "cp", "echo", "true"}:
         return "once"
     if (
@@ -321,6 +324,7 @@ def _guess_kind(settings: Settings) -> str:
     is_in_a_url = f"//{name}:" in str(all_services)  # Then another service calls it, so it is no mere worker.
     if _WORKER.search(f"{name} {last_command}") and not is_in_a_url:
         return "worker"
+    # `_JOB_COMMAND` expects a separator before its word, so a space is put before the command.
     looks_like_job = _JOB.fullmatch(name) or _JOB_COMMAND.search(f" {last_command}")
     always_restarts = settings.definition.get("restart") in ("always", "unless-stopped")
     keeps_running = always_restarts or re.match("sleep|tail", last_command)

@@ -171,7 +171,9 @@ def image_of(service: Facts) -> Facts:
     dockerfile = re.sub(r"\\\r?\n", " ", dockerfile)  # Join continued lines.
 
     build_arguments: dict[str, str] = {key: value for key, value in build.get("args", {}).items() if value}
-    stages: dict[str, Facts] = {}  # {the name of a stage, or else of its base image: its `Config`}
+    # {the name of a stage, or else of its base image: its `Config`}. `stage` is the current one, and is the same dict
+    # as its entry in `stages`, so ENV and CMD change both.
+    stages: dict[str, Facts] = {}
     stage: Facts = {"Name": service.get("image", "")}
     for instruction, rest in re.findall(r"(?im)^\s*(arg|from|env|cmd) +(.*\S)", dockerfile):
         # Replace $NAME and ${NAME} by the build argument of that name. Other variables stay as they are.

@@ -213,6 +213,7 @@ def _postgres_login(service: Settings) -> Login:
     database = get("POSTGRES_DB", "POSTGRESQL_DATABASE", "POSTGRES_DATABASE")
     if not database:
         database = "postgres" if _is_bitnami(service) else user
+    # The bare "port" matches the setting in `-c port=5433`.
     port = _option(service.arguments, "-p", "--port", "port")
     port = port or get("PGPORT", "POSTGRESQL_PORT_NUMBER", "POSTGRES_PORT_NUMBER")
     return _login("postgres", port, user, password, database)
@@ -251,7 +252,7 @@ def _mongodb_login(service: Settings) -> Login:
 
 
 def _rabbitmq_login(service: Settings) -> Login:
-    """Return only the port. No credentials are needed, because the census adds a user."""
+    """Return only the port. No credentials are needed, because rabbitmq_census.py adds a user to the broker."""
     config = service.text("/etc/rabbitmq/rabbitmq.conf")
     configured_ports = re.findall(r"(?m)^listeners\.tcp\.\w+ *= *(?:\S*:)?(\d+)", config)
     port = _variable(service, "RABBITMQ_NODE_PORT", "RABBITMQ_NODE_PORT_NUMBER")

@@ -30,7 +30,7 @@ def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
     """Return the stack with a stub for each outside host. A stub is a small server that sends prepared replies.
 
     stubs: {"host" or "host:port": the folder of its replies}
-    Raises ClusterError if a stub's name is taken.
+    The stubs are also added to the Compose file of the given stack. Raises ClusterError if a stub's name is taken.
     """
     file = stack.file
     services = dict(stack.services)
@@ -66,6 +66,7 @@ def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
         if replies.is_dir():
             copies.append(Copy(replies, "/replies"))
         services[name] = Service(name, STUB, ports=(port,), copies=copies, is_store=True)
+        # Any service may call the stub, so the stub starts first.
         for caller in callers:
             caller.setdefault("depends_on", {})[name] = {"condition": "service_started"}
     return replace(stack, services=services)

@@ -138,13 +138,14 @@ class Containers:
             logs = await self._engine.logs(self._container(site))
         except ClusterError:
             return "another process removed its container"
-        trouble = self.disks.blame(site, logs, code) if self.disks else host.reason(logs, code)
-        trouble = trouble or host.told_to_end(code)
-        if not trouble:
+        # Look for an outside cause: first in the disks, the output and the exit code, then in a signal from outside.
+        outside_cause = self.disks.blame(site, logs, code) if self.disks else host.reason(logs, code)
+        outside_cause = outside_cause or host.told_to_end(code)
+        if not outside_cause:
             # Docker reports the time on the wall clock. Convert it to the monotonic clock.
             time_ns = condition.ended_ns - time.time_ns() + time.monotonic_ns()
             self.exits.append({"node": site, "time_ns": time_ns, "code": code, "why": host.last_line(logs)})
-        return trouble
+        return outside_cause
 
     async def failure(self) -> ClusterError:
         """Wait for a failure that the system under test did not cause, and return it as an error.

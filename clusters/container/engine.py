@@ -285,9 +285,10 @@ class Engine:
         return await self._with_container(name, "inspect the image of", compare)
 
     async def has_realtime(self, image: str, share: int) -> bool:
-        """Return whether a container can get `share` microseconds of real-time scheduling per second.
+        """Return whether to give containers `cpu_rt_runtime=share`: microseconds of real-time scheduling per second.
 
-        Only cgroup v1 needs this setting. Docker has no query for it, so this method tries to start a container.
+        Under cgroup v2 the result is False, because only cgroup v1 has this setting. Under cgroup v1 it is True if
+        Docker accepts the setting. Docker has no query for that, so this method tries to start a container.
         """
         import docker
 

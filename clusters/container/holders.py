@@ -75,10 +75,10 @@ def with_holders(stack: Stack, image: str) -> Facts:
     """Return the copy of the Compose file, with the holders added.
 
     Each replica becomes a separate service, since it needs its own holder.
-    image: the image of the side container, which the holders and the stubs use too
+    image: the image of the side container, which is the helper that injects faults. Holders and stubs use it too
     """
     side = sidecar.service(image)
-    # These let it signal the services, and read the stacks of those that are not root.
+    # With these, the side container can signal the services, and read the stacks of those that do not run as root.
     side["cap_add"] += ["KILL", "DAC_OVERRIDE"]
     side["cap_add"] += ["SYS_CHROOT", "CHOWN", "FOWNER", "LEASE"]  # to reset the services' files
     side["cap_add"].append("NET_BIND_SERVICE")  # for the HTTPS of stubs

@@ -76,7 +76,8 @@ def replace_mounts(file: Facts, empty: Collection[Path]) -> dict[str, list[Copy]
                 binds.append((name, service, mount, Path(mount["source"]).resolve()))
     written_sources = {source for _, _, mount, source in binds if not mount.get("read_only")}
 
-    # A subfolder need not be copied if other mounts cover it wherever its folder is mounted, as with node_modules.
+    # A subfolder need not be copied if other mounts hide it in each service that mounts its folder. For example,
+    # `.:/app` is often mounted together with a volume at /app/node_modules.
     covered_subfolders: dict[Path, set[Path]] = {}
     for _, service, mount, source in binds:
         covered_here = {source / subfolder for subfolder in _mounted_below(service, mount["target"])}
@@ -94,7 +95,8 @@ def replace_mounts(file: Facts, empty: Collection[Path]) -> dict[str, list[Copy]
             volume = f"private-{hashlib.sha256(os.fsencode(source)).hexdigest()[:8]}"
             file.setdefault("volumes", {})[volume] = {}
             mount.pop("bind", None)
-            # Without "nocopy", the engine would fill the volume with what the image has at that path.
+            # "nocopy" keeps the engine from filling the volume with what the image has at that path. It is off for
+            # the folders in `empty`, which get no copy and so start as in a new container.
             mount.update(type="volume", source=volume, volume={"nocopy": source not in empty})
             if source not in filled_sources and source.exists() and not mount.get("read_only"):
                 filled_sources.add(source)
@@ -159,7 +161,8 @@ def fill(api: APIClient, container: str, copies: Sequence[Copy]) -> None:
         # The engine does not change the owner and mode of the folder that it unpacks into. The target must get those
         # of the source, so the archive is unpacked at the container's root, unless only the target is writable.
         unpack_into = PurePosixPath(copy.target if copy.at_target else "/")
-        if copy.content is not None:  # The target is then a file.
+        # With `content`, the target is a file, so its folder is used. The parent of "/" is still "/".
+        if copy.content is not None:
             unpack_into = unpack_into.parent
         with tempfile.TemporaryFile() as archive:
             with tarfile.open(fileobj=archive, mode="w") as tar:

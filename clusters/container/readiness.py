@@ -16,6 +16,7 @@ def needs(stack: Stack, name: str) -> set[str]:
     Stores come first even if the Compose file does not say so. Otherwise timing would decide whether a start succeeds.
     """
     definitions = stack.file["services"]
+    # Only the stores that wait for no other service are put first, so that this cannot create a cycle.
     stores = [
         service.name
         for service in stack.services.values()

@@ -104,6 +104,8 @@ class Content:
 
         draw: chooses how many sectors of the unsynced writes survive. With None, no sector survives
         keeps_length: whether a file that has grown keeps its new length, so that its lost bytes read as zeros
+
+        `safe_bytes` becomes the file's length, and its data ends at `solid_bytes`. Between the two, it reads as zeros.
         """
         if keeps_length:
             self.safe_bytes = max(self.safe_bytes, self.size_bytes)
@@ -165,6 +167,7 @@ class Content:
 
     def _save_old_pages(self, start: int, end: int) -> None:
         """Save the old pages of this range in `undo`, before its bytes change."""
+        # Pages beyond `solid_bytes` are not saved, because a power failure turns them into zeros anyway.
         end_page = (min(end, self.solid_bytes) + PAGE_BYTES - 1) // PAGE_BYTES
         pages = range(start // PAGE_BYTES, end_page)
         # Logs are often preallocated, and truncated at each start. The hole at their end reads as zeros, so saving

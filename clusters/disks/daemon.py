@@ -55,6 +55,7 @@ class Daemon:
 
     def copy(self, *paths: str) -> None:
         """Copy files onto the disk from the directory under the mount, and sync them. Raises ClusterError."""
+        # The paths begin with /proc/self/fd/N, which reaches the hidden directory. So `cp` inherits that descriptor.
         command = ["cp", "-a", "--", *paths, str(self._directory)]
         # These writes are Crosswind's own, so they must not count as crash points.
         self._server.points.ignoring = True
@@ -210,9 +211,8 @@ class Daemon:
             path, node, offset = chosen_byte
             bit = int(pick * 1000) % 8  # The same number also chooses one of the byte's eight bits.
             flipped = Flipped(node, offset, bit)  # The constructor flips the bit in the file.
-            self._server.watched = (
-                flipped  # The server notes whether a program reads or overwrites this byte.
-            )
+            # The server notes whether a program reads or overwrites this byte.
+            self._server.watched = flipped
             return {"file": os.fsdecode(path), "offset": offset, "bit": flipped.bit}
         finally:
             self._attach()
@@ -317,6 +317,7 @@ def main() -> None:
                 " choose another directory"
             )
         with control.listen(options.directory) as server:
+            # Choose how to mount. A private mount is visible only in the namespace of this process.
             backend = find_way(options.directory, private=options.private)
             daemon = Daemon(options.directory, backend, strict=options.strict)
             daemon.copy_all()

@@ -240,9 +240,11 @@ class Disk:
 
         stopped: Tree = {}
         try:
+            # `disarm` returns the crash point if the disk is already blocked there.
             is_blocked = self.disarm() is not None
             # A thread whose call the disk holds cannot stop, so wait for the stop only if the disk is not blocked.
             if not is_blocked:
+                # `stopping` stops the processes, and yields how long to sleep until it checks them again.
                 for wait_s in stopping(lambda: self._processes(programs)):
                     time.sleep(wait_s)
             # Repeat until no new process appears, because a process may have forked just before its signal.

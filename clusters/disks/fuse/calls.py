@@ -53,7 +53,8 @@ def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None
     if op in (Op.SETXATTR, Op.REMOVEXATTR) and not xattrs.is_supported(op, body):
         return None
 
-    # Collect the patterns of the path's parts, from the file up to the root.
+    # Collect the patterns of the path's parts, from the file up to the root. `kind_of` turns a name into its pattern.
+    # A file that is created with O_TMPFILE has no name, so UNNAMED stands for it.
     operation, name_offset = CALLS[op]
     parts = [kind_of(UNNAMED)] if op == Op.TMPFILE else []
     if name_offset is not None:  # `node` is the directory of the named file.

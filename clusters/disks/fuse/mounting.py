@@ -96,7 +96,7 @@ class Helped:
 
 
 def find_way(directory: Path, *, private: bool) -> Way:
-    """Return the first backend that can mount this directory.
+    """Return a backend that can mount this directory: `Direct` if that works, and otherwise `Helped` (fusermount3).
 
     private: if true, prefer a mount that only the processes in its namespace see. Otherwise all processes of this
         user see the files

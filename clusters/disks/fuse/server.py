@@ -190,17 +190,21 @@ class Server:
             self.is_used = True
 
         def hold() -> Held:
+            """Return the record of this request, with which it is later carried out or refused."""
             # The next request overwrites the buffer, so a request that waits needs a copy of its body.
             body_copy = memoryview(bytes(body))
             carry_out = partial(self._carry_out, device, request_id, op, node_id, body_copy, (uid, gid))
             refuse = partial(_answer, device, request_id, errno.EIO)
             return Held(thread, carry_out, refuse)
 
-        # Only the requests in CALLS can be crash points. `holds` keeps the request if the disk must block, and
-        # answers it later.
+        # `call_name` is a name such as "rename dump.tmp" if this request can be a crash point. It is None if the
+        # request is not in CALLS, if the power is off, if the node is unknown, or if `name_call` rules it out.
         node = self._nodes.get(node_id) if op in CALLS and not self.is_off else None
-        call = name_call(op, node, body, self._kinds) if node else None
-        if call is None or not self.points.holds(call, hold):
+        call_name = name_call(op, node, body, self._kinds) if node else None
+
+        # `points.holds` counts the call. If the disk must block, it stores the result of `hold()` and returns True,
+        # and the request is answered later. Every other request is carried out now.
+        if call_name is None or not self.points.holds(call_name, hold):
             self._carry_out(device, request_id, op, node_id, body, (uid, gid))
 
     def _carry_out(
