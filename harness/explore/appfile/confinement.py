@@ -1,4 +1,7 @@
-"""Confines all that an app.toml starts. It decides what each program may reach, and reports what it has tried."""
+"""Confines every program that an app.toml starts: decides what each may reach, and reports what each has tried.
+
+A confined program writes to a *view*, a private copy of the user's folders, and so leaves the real files unchanged.
+"""
 
 from __future__ import annotations
 
@@ -141,10 +144,11 @@ class Confinement:
         return [self._path(server) for server in servers if "/" in server]
 
     def _warn(self, phrases: list[str], *, connects: bool) -> None:
-        """Print, once for all jobs, what is unprotected.
+        """Print what this machine cannot confine. Only the first job prints it.
 
-        phrases:  what is unprotected. If connections are, the first phrase says so
-        connects: whether connections are unprotected. If so, raise PlanError if a server looks like a store
+        phrases:  one phrase for each missing protection. If `connects` is set, the first is about connections
+        connects: whether connections are unconfined. Then raise PlanError if a server listens at the usual address of
+                  a store, because trials could write to it
         """
         address = next(self._stores_at_risk(), None) if connects else None
         if address:
@@ -227,8 +231,8 @@ class Confinement:
                 if role not in file.stores:
                     redirects |= dict.fromkeys((*socket_names, f".s.PGSQL.{address.port}"), address)
 
-        # Some ports are not redirected: those that a Compose file publishes, and for a service also its own port, where
-        # it may have a helper, and the recorder's port, which it knows from the key `front`.
+        # The ports that a Compose file publishes are never redirected. For a service, two more are not: its own port,
+        # on which it may run a helper process, and the recorder's port, which it knows from the key `front`.
         kept_ports = set(file.kept_ports)
         if role in file.services:
             kept_ports |= {file.services[role].port or 0, *file.entries.values()}
@@ -248,7 +252,7 @@ class Confinement:
         return InView(self.sandbox(app.directory), self._here)
 
     def end_recording(self) -> None:
-        """Give the user the new files of the recorded command."""
+        """Copy the new files that the recorded command has written from the private view to the user's folders."""
         sandbox = self._sandbox
         if not sandbox:
             return
@@ -345,7 +349,7 @@ class Confinement:
             sandbox.close()
 
     def close(self) -> None:
-        """Remove the view. Print the refusals that no result has, since they may be why a start has failed."""
+        """End the sandbox, and print the refusals that are in no result yet, since they may explain a failed start."""
         with self._scratch:
             self._end_sandbox()
             for sentence, _ in self.watch().refusals:

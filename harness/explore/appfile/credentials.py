@@ -1,7 +1,7 @@
 """Gets new credentials by replaying the requests whose replies supplied the recorded ones.
 
 A credential is a value that a reply gave and a later request sent back, such as a cookie, a bearer token or the token
-of a form. The id of a row is none. A wrong guess here can only make a case's control fail.
+of a form. The id of a row is not a credential. A wrong guess here can only make a case's run without faults fail.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class Keyring:
         """Renew the credentials of these requests if needed, and return the state from which they must then run.
 
         Nothing is renewed until credentials have expired once. After that, a login is repeated when half of the known
-        lifetime has passed. The result is `start`, together with the session if the login has stored one.
+        lifetime has passed. If the login has stored a session, return `start` plus that session; otherwise `start`.
         """
         if not self._has_expired:
             return start
@@ -81,7 +81,8 @@ class Keyring:
         if not credentials:
             return start
 
-        # A login that stores a session is valid only for its start. One that stores nothing holds in all states.
+        # A login that stores a session is valid only in the state in which it was made. A login that stores nothing,
+        # such as one that returns a signed token, is valid in all states.
         key_for_all_states = frozenset(credentials)
         key_for_start = key_for_all_states, id(start)
         login = self._logins.get(key_for_start) or self._logins.get(key_for_all_states)

@@ -21,7 +21,7 @@ from crosswind.system.interface import Address, Node
 from crosswind.system.servers import Minio, MongoDB, MySQL, Postgres, RabbitMQ, Redis, Smtp, Stub
 from crosswind.system.servers.programs import find_program
 
-# The developer's own servers often have the usual ports on all addresses.
+# These are not the usual ports, because the developer's own servers often listen at those on all addresses.
 _POSTGRES_PORT = 15432
 _MYSQL_PORT = 13306
 _REDIS_PORT = 16379
@@ -109,6 +109,7 @@ class _Postgres(Postgres):
             if missing_roles <= roles.keys():
                 self._check(errors, script)
                 return roles
+            # Add the missing roles, without special rights, and load the dump again into an emptied server.
             roles = dict.fromkeys(sorted(missing_roles), "") | roles
             cleanup = _DROP_DATABASES
 
@@ -143,6 +144,7 @@ class _Postgres(Postgres):
         return [error for error in errors if not _HARMLESS.match(error)]
 
     def _check(self, errors: Sequence[str], script: Script) -> None:
+        """Raise BadDump for the first error, except that a failed CREATE DATABASE only adds a note."""
         for error in errors:
             reason = error.splitlines()[0]
             if not re.search(r"STATEMENT: +CREATE DATABASE", error):

@@ -288,7 +288,7 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
 
 def _check_commands(commands: Mapping[str, object]) -> None:
     for name, command in commands.items():
-        # A key below [commands] belongs to that table, so this slip would otherwise run as a command.
+        # TOML puts every key below the heading [commands] into that table. A misplaced top-level key must not be run.
         if name in KEYS and (name != "baseline" or str(command).endswith(".toml")):
             raise PlanError(f"commands.{name}: {_misplaced(name)}, or rename the command")
         if not re.fullmatch(r"\w[\w-]{0,60}", name):
@@ -338,8 +338,8 @@ def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
     for file in files:
         if not file.is_file():
             raise PlanError(f"there is no file {file}")
-    # `docker compose up` adds an override file by itself, which often has the ports and mounts for development. So do
-    # we, unless the user has given a list of files. Of .yaml and .yml, the latter is taken.
+    # `docker compose up` also reads an override file, which often has the ports and mounts for development. Crosswind
+    # does the same, unless the user has given a list of files. If both exist, it takes the .yml and not the .yaml.
     if isinstance(table["compose"], str) and files[0].stem in ("compose", "docker-compose"):
         files += sorted(files[0].parent.glob(f"{files[0].stem}.override.y*ml"))[-1:]
 
@@ -357,7 +357,7 @@ def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
 def _role(name: str, definition: object, folder: Path) -> StoreRole | ServiceRole:
     """Parse one entry of `roles`, which is the name of a kind of store or a table."""
     key = f"roles.{name}"
-    # A key below [roles] belongs to that table. So a key of the whole file that stands there looks like a role.
+    # TOML puts every key below the heading [roles] into that table. So a misplaced top-level key looks like a role.
     if name in KEYS and not _is_table(definition) and definition not in STORES:
         raise PlanError(f"{key}: {_misplaced(name)}")
     if not _NAME.fullmatch(name) or name.lower() in _RESERVED_NAMES:

@@ -89,8 +89,9 @@ class Front:
         self, app: App, role: str, client: socket.socket, reader: BufferedReader, server: socket.socket
     ) -> None:
         """Read one request from a client, send it to the application, and send the response back."""
-        # A service's own call is a part of the request that it serves, so it is not recorded: the recorder would make
-        # it wait for that request's end. After the recording, a caller that has already gone is taken for a service.
+        # A service may call $URL while it serves a request. That call is not recorded, because the recorder would make
+        # it wait until the outer request has ended. A caller that has already closed its connection cannot be
+        # identified. It counts as a client during the recording, and as a service afterwards.
         is_from_service = _is_of_service(app, client, if_closed=not self.recorder)
         request = _read_head(role, reader)
         recorder = None if is_from_service else self.recorder

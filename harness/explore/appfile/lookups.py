@@ -52,7 +52,7 @@ def get_or_create(read: Recorded, write: Recorded, keyring: Keyring, app: App) -
 
 
 def locate(race: Case, write: Recorded, bench: Bench) -> Case:
-    """Check that the read guards the write: the two write once, and not again."""
+    """Return the race with its start state. Raises LeftOut unless a second get-or-create writes less than the first."""
     first = probe(bench, race.actions[0], write.before)
     if not first.works or probe(bench, race.actions[0], first.end).shape >= first.shape:
         raise LeftOut("the read does not tell whether the write is done", Effect.NONE)

@@ -61,8 +61,8 @@ def _words(recorded: Recorded, name: str) -> Iterator[tuple[int | str, str]]:
     request = recorded.request
     masked_segments = _path_segments(name)
     for index, segment in enumerate(_path_segments(request.name())):
-        # The route masks each segment that some row holds. But what follows an id is seldom another id, so that
-        # segment is given back.
+        # The route has "*" for each segment that some row holds, since it may be an id. But a segment that follows an
+        # id, like "pay" in /orders/7/pay, is seldom another id. So it is yielded unmasked.
         if masked_segments[index - 1] == "*":
             yield index, segment
 

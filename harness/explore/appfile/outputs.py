@@ -30,13 +30,14 @@ def keep_outputs(view: View, files: Mapping[Path, bool], tops: Collection[Path])
         for path, is_new in files.items()
         if is_within(path, tops) and {".git", "__pycache__"}.isdisjoint(path.parts)
     }
-    # Half an update breaks what worked: the new version of a package, say, beside the old one that was deleted. So
-    # nothing is copied into a folder where the command has deleted a file, nor into one of installed packages.
+    # Only new files are copied, so an update would arrive in part: the new version of a package would lie beside the
+    # old one that the command deleted. So nothing is copied into a folder where the command has deleted a file, nor
+    # into a folder of installed packages.
     updated_folders = {file.parent for file in files if not os.path.lexists(below(view.root, file))}
     for folder in {parent for file in files for parent in file.parents}:
         if folder.name in _PACKAGE_FOLDERS or os.path.lexists(below(view.root, folder / "pyvenv.cfg")):
             updated_folders.add(folder)
-    # The top folders themselves stay open, or else one deleted file would keep out all outputs.
+    # The top folders and their parents are exempt, or else one file deleted there would block all outputs.
     updated_folders -= {parent for top in tops for parent in (top, *top.parents)}
 
     dropped_files = []

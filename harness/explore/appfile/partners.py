@@ -79,8 +79,10 @@ def rank(pair: Pair) -> tuple[int, ...]:
     The parts of the key are signs of a race, the strongest first.
     """
     first, second = pair
+    # The second request deletes a row that the first names, such as the order to which the first adds an item.
     second_deletes_parent = first.mentions(second.rows["delete"])
-    # An edit cannot run before its row is made, but a parent can be deleted before it has a child.
+    # A request that edits the row which the first one inserts cannot run before it, so the two hardly race. The
+    # deletion of a parent is different: it can also come before the child is inserted.
     second_edits_new_row = first.rows["insert"] & (second.rows["update"] | second.rows["delete"])
     second_needs_first = (
         not second_deletes_parent and second_edits_new_row and second.mentions(first.rows["insert"])
@@ -151,6 +153,7 @@ class Partners:
         """
         case = self.earliest(race, bench)
         for repeated_action, other_action in (case.actions, case.actions[::-1]):
+            # `run` is the latest repetition that worked, and `start` is the state before it.
             start = case.start
             run = probe(bench, repeated_action, case.start)
             for _ in range(MOST_RUNS):
@@ -165,9 +168,10 @@ class Partners:
         raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
 
     def _working(self, race: Case, bench: Bench) -> Iterator[tuple[int, Case]]:
-        """Yield (how many recorded changes the requests lack, the race) for each state in which both requests work.
+        """Yield the race once for each start state in which both requests work.
 
-        Only the states of the first pair of examples that has any are yielded.
+        Each comes with the number of recorded kinds of change that the two requests do not make from that state. The
+        pairs of examples are tried in order, and the search ends after the first pair that has such a state.
         """
         # The fallback: a start from which the second request works only after the first.
         sequential_case = None
@@ -220,8 +224,9 @@ def _starts(
     if first.recorded.changes:
         yield first.recorded.before, [second]
 
-    # The second request may need what came between the two, such as a login, while the first works only once.
-    # So the state before the second is tried without the first's changes, unless a write between them builds on those.
+    # The second request may need something that happened between the two, such as a login. But the first may work only
+    # once, and is already done in that later state. So try the state before the second with the first's changes undone.
+    # That is impossible if a write between the two builds on those changes.
     writes_between = [
         example
         for example in examples

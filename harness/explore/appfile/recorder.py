@@ -209,7 +209,10 @@ class Recorder:
         )
 
     def _after_jobs(self, before: Snapshot) -> State:
-        """Return the changes of a request once its jobs are done, which would otherwise wait in all later states."""
+        """Wait for the background jobs of a request, and return its changes.
+
+        A job that is still queued would otherwise be part of every later snapshot.
+        """
         replied_s = time.monotonic()
         changes = settled(self._stores, before, self._quiet_s)
         tables = {fact.table for fact in work(changes)}

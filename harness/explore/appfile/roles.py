@@ -25,7 +25,7 @@ from crosswind.system.interface import Address, Node, Start
 from crosswind.system.program import Program
 from crosswind.system.servers import MySQL, Postgres
 
-# These tools call their makers at each start, and each refused call would be a gap.
+# These tools contact their vendors at each start. The sandbox would refuse that, and report a gap in the coverage.
 _OFFLINE = {"npm_config_update_notifier": "false", "NEXT_TELEMETRY_DISABLED": "1", "CHECKPOINT_DISABLE": "1"}
 
 
@@ -57,7 +57,7 @@ def _start_confined(
     node: Node,
     nodes: Sequence[Node],
 ) -> Start:
-    """Start an SQL server whose connections are decided. A dump may have links to other servers, as with dblink."""
+    """Start an SQL server in the sandbox, because a dump may make it connect to other servers, as with dblink."""
     launch = start(node, nodes)
     policy = confinement.policy(node.role, _addresses(nodes))
     return replace(launch, command=confinement.sandbox(node.directory.parent).command(launch.command, policy))
@@ -154,7 +154,8 @@ class _Service(Program):
             command = ["sh", "-c", 'eval "$CROSSWIND_PROXIES"; exec "$@"', "setup", *start.setup]
             setup = sandbox.command(command, policy_of(SETUP + node.role, addresses))
             env["CROSSWIND_PROXIES"] = _exports_of_proxies(env, addresses)
-        # The view may change inherited variables too. Those that it leaves alone need not be set again.
+        # The sandbox's private view of the files may need other values for some variables, also for inherited ones.
+        # An inherited variable whose value stays the same need not be set again.
         env_in_view = sandbox.view.environment({**inherited, **env})
         return replace(
             start,

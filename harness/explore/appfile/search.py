@@ -174,6 +174,7 @@ class _RecordingSession:
 
     @property
     def _is_script(self) -> bool:
+        """Tell whether the command is one argument with spaces or other shell syntax, and so needs a shell."""
         return len(self._command) == 1 and shlex.quote(self._command[0]) != self._command[0]
 
     def prepare(self, app: App) -> None:

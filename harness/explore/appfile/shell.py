@@ -30,7 +30,8 @@ from crosswind.system.interface import Address
 MAX_OUTPUT_BYTES = 1_000_000
 # Files up to this size are copied into the commands' folder, since a command may write them, as it does a cookie jar.
 _MAX_COPIED_BYTES = 64 * 1024
-# The first process waits on a pipe from Crosswind. However Crosswind ends, that pipe closes, and the group ends too.
+# A shell script that runs its arguments as a command. $0 is the file descriptor of a pipe from Crosswind. A background
+# subshell waits until that pipe closes, as it does however Crosswind ends, and then kills the whole process group.
 _GUARDED = f'(read -r _ <&"$0"; kill -KILL 0) >/dev/null 2>&1 & {UNSET}; exec "$@"'
 
 

@@ -26,8 +26,8 @@ _ENV_FILES = (".env", ".env.development", ".env.local", ".env.development.local"
 def inherited_urls(file: AppFile) -> dict[str, str]:
     """Return replacements for the variables in the environment and in .env files that hold a data store's URL.
 
-    Each new value points at the first role of the same kind of store, with its database of Redis or MongoDB.
-    Without such a role it is empty, unless `may_reach` names the server.
+    Each new value points at the first role of the same kind of store. A URL of Redis or MongoDB keeps its database.
+    If there is no such role, the new value is "". But a mail server, or one that `may_reach` names, is not replaced.
     """
     settings: dict[str, str] = {}
     for name in _ENV_FILES:
