@@ -168,6 +168,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="for reading and judging each file, such as 2GB (default) or 512MB",
     )
 
+    # These options default to None, even the flags, so that `judge_options` can tell which ones were given.
     model_options = parser.add_argument_group("for some models")
     model_options.add_argument(
         "--initial",
@@ -265,8 +266,8 @@ def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, 
     if refusal := refused_options(judge_of(model), arguments):
         raise OptionError(refusal)
 
-    # _NULL stands for --initial null, since None means that the option was not given. It is accepted if the model
-    # starts at null anyway, and then has no effect.
+    # `--initial null` is parsed to _NULL, because None means that the option was not given. Only a model that starts at
+    # null anyway accepts this value, so the argument can be dropped.
     if arguments["initial"] is _NULL:
         starts_at_null = (
             model in _MODELS_STARTING_AT_NULL if isinstance(model, str) else model.initial is None
@@ -337,6 +338,7 @@ def _judge_file(
         return Judged(path, time.perf_counter() - started_s, reason=reason)
     except Exception as error:  # The other files can still be judged.
         if isinstance(model, str):
+            # A built-in model has failed. The key FAILED_CHECKER makes `exit_code` report an internal error.
             summary = str(InternalError.of(error))
             verdict = Verdict(name, Validity.UNKNOWN, summary, evidence={FAILED_CHECKER: summary})
         else:

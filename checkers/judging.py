@@ -217,13 +217,14 @@ def _judge_in_given_order(model_judge: Judge, history: History, request: Request
     except MemoryError:
         verdict = Verdict(model_judge.name, Validity.UNKNOWN, "the memory of this machine was used up")
 
-    # The figures say how the operations fared while faults were active.
+    # `fault_figures` counts the operations that were invoked while a fault was active, and those that succeeded.
     fault_figures, warnings = under_faults(history, failed=verdict.valid is Validity.NO)
     if unversioned is not history:
         warnings.append("values are [version, value]; their versions were not judged")
 
-    # The calls without an argument were left out. If one succeeded, no verdict is certain. If all of them crashed,
-    # a yes still holds, but they may explain a no.
+    # `with_arguments` has removed the calls whose argument is unknown. If one of them succeeded, no verdict is certain.
+    # If all of them crashed, a yes still holds, because they need not have happened. But a no holds only if no choice
+    # of their arguments would explain the violation.
     succeeded_calls = [call for call in calls_without_argument if call.type == "ok"]
     if succeeded_calls:
         verdict = _inconclusive(
@@ -282,8 +283,8 @@ def _vacuous_if_unrecorded(model_judge: Judge, history: History, verdict: Verdic
     if not model_judge.needs_values or "ok" not in history.distinct("type"):
         return verdict
 
-    # `commands` are the model's operations that take an argument. If the history has none of them, nil can be a true
-    # answer: nothing was there.
+    # `commands` are the model's operations that take an argument. A history with such operations must have values.
+    # In a history without them, nothing was written, so all values may rightly be nil.
     needs_arguments = not model_judge.commands.isdisjoint(history.distinct("f"))
     if needs_arguments and not has_values(history):
         summary = "no operation has a recorded value, so nothing could be wrong"
@@ -384,6 +385,7 @@ def _initial_state_hint(
     keyed = request.options.get("keyed")
     if keyed is None:
         keyed = looks_keyed(history)
+    # First try only the key of the first anomaly. If no state can be guessed for it, the other keys do not matter.
     if keyed and not may_suggest(model_judge.name, history, verdict.anomalies[0].ops):
         return
     initial = suggested(model_judge.name, history, keyed=keyed)
@@ -469,6 +471,7 @@ def _judge_linearizability(model: Model, history: History, request: Request) -> 
             history = begun(model.name, history, initial, keyed=keyed)
             initial = None
         elif keyed:
+            # This raises HistoryError if `initial` has a state for each key, but the history has none of its keys.
             expect_keys(initial, keys_of(history))
     verdict = linearizable(
         model,
@@ -508,7 +511,7 @@ def _linearizability_judge(model: Model) -> Judge:
         # The model does not list its operations, so any call with a result counts.
         return f in model.reads or completion.value != call.invoke.value
 
-    # A state that names a process cannot be an initial state.
+    # A `by_process` model's state refers to processes, such as the holder of a lock. It takes no initial state.
     options = {"keyed"} if model.by_process else {"keyed", "initial"}
     is_built_in = model in LINEAR_MODELS.values()
     has_operations_with_values = bool(model.functions - {"acquire", "release"})

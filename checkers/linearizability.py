@@ -98,6 +98,7 @@ def linearizable(
     """
     objects = Objects(model, calls, keyed=keyed, nil_is_unrecorded=nil_is_unrecorded)
     by_key = {key: _judge_object(model, objects, key, initial, limits) for key in objects.calls}
+    # An object without operations has the result None, and is left out.
     results = [result for result in map(by_key.__getitem__, objects.in_order()) if result is not None]
     # A result's `refusal` is the reason why its decision cannot be trusted, or "" if it can.
     unknown = [_with_key(result.key, result.refusal) for result in results if result.refusal]
@@ -112,8 +113,8 @@ def linearizable(
     # {name of the second algorithm: the number of counterexamples that it has checked}
     second_checks: Counter[str] = Counter()
     for number, result in enumerate(invalid):
-        # A core is a subset of the operations that is not linearizable by itself. A second algorithm checks it, and
-        # if that one finds an order, the two disagree and the violation is not reported.
+        # The counterexample (a "core") is a subset of the operations that is not linearizable by itself. A second
+        # algorithm checks it. If that algorithm finds an order after all, the verdict is unknown instead of no.
         minimizes = number < _MAX_CORES and limits.left_s() > 0
         counterexample = _core(result.model, result.operations, result.decision, limits, small=minimizes)
         if counterexample.refuted:
@@ -182,8 +183,10 @@ def _judge_object(
     model = starting_at(model, initial if key is ALONE else initial_of(initial, key))
     decision, refusal = _verified_decision(model, operations, limits)
     answered = [op for op in operations if op.returned != NEVER]
-    # These writes have a result that seems to repeat the written value.
-    echoes = [
+    # Some systems answer a write with the value that they stored. A result of the same type as the argument is taken
+    # as such an echo, and `_altered_writes` reports those that differ from the argument.
+    # `op.called` is set if the call had another name in the history, as for a delete that is modelled as a write.
+    echoed_writes = [
         op
         for op in answered
         if op.f in {"write", "put", "cas"} and not op.called and type(op.result) is type(op.argument)
@@ -203,8 +206,8 @@ def _judge_object(
         certificate=certificate,
         answered=len(answered),
         functions=tuple({op.f for op in answered}),
-        echoes=len(echoes),
-        altered=[op for op in echoes if op.result != op.argument],
+        echoes=len(echoed_writes),
+        altered=[op for op in echoed_writes if op.result != op.argument],
     )
 
 
@@ -299,7 +302,7 @@ def _earliest_first(invalid: Sequence[_ObjectResult], each_s: float) -> list[_Ob
         if len(violation_times) >= needed_count:
             last_needed_ns, _ = violation_times[needed_count - 1]
             if last_needed_ns < min(result.calls.invoked("time_ns")):
-                # The object's first operation is too late already.
+                # Even this object's first operation began after the violations that will be reported.
                 unsorted.append(result)
                 continue
         insort(violation_times, (_showed_at(result, Limits.of(each_s)), index))

@@ -52,8 +52,8 @@ class _Guard:
         self._resident = _resident_bytes()
         if not resume:
             self._start = self._resident
-        # The limit covers the interpreter itself, but not more of what the process had allocated before the block.
-        # Even a tiny limit lets the block allocate as much as the interpreter needs.
+        # Of the memory that the process had before the block, at most _INTERPRETER_BYTES count toward the limit.
+        # However small the limit is, the block may always allocate that many bytes.
         allowed_growth = _USABLE_SHARE * limit_bytes - min(self._start, _INTERPRETER_BYTES)
         self._ceiling = self._start + max(allowed_growth, _INTERPRETER_BYTES)
 

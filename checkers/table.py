@@ -134,7 +134,8 @@ class Calls(Sequence[Call]):
 def _ends(table: Table) -> Sequence[int] | None:
     """Pair invocations with completions. Return, for the row of each invocation, the row of its completion or OPEN.
 
-    Return None unless each process alternates between invocations and completions, with increasing indices.
+    All other rows get 0. Return None unless each process alternates between invocations and completions, with
+    increasing indices.
     """
     ends = array("i", [0]) * len(table)
     indices, processes, types, fs = table.columns("index", "process", "type", "f")

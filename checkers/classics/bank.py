@@ -39,8 +39,10 @@ def bank(
     """Check that the balances in every read add up to the same total.
 
     initial: the initial balances, in the form that a read returns. They determine `total` and `accounts`
-    total, accounts: the expected sum and accounts. By default they come from the run's facts ("total_amount",
-        "accounts"), or else from the first complete read and from the accounts that transfers name
+    total, accounts: the expected sum and accounts. By default they come from the run's metadata (`history.facts`,
+        keys "total_amount" and "accounts"). Without that, the total is that of the first read with no nil balance,
+        and the accounts are those that the first read or any transfer names
+    negative_balances: whether an account may be overdrawn
 
     Raises HistoryError if a read has no balances, or if a balance is not a number.
     """
@@ -231,9 +233,10 @@ def _read_anomaly(read: _Read, expected: _Expected, negative_balances: bool) -> 
 
 
 def _missing_accounts(calls: list[Call]) -> Iterator[Anomaly]:
-    """Report the transfers that missed an account which an earlier read had shown.
+    """Report the transfers that could not find an account which an earlier read had shown.
 
-    Reads scan the table, so they do not show that an index has lost a row.
+    This detects a row that is missing from a database index. A transfer looks its accounts up by key, whereas a read
+    scans the whole table and would still see the row.
     """
     # {account: (invocation, completion) of the first read that showed it}
     first_reads: dict[str, tuple[Op, Op]] = {}

@@ -33,6 +33,7 @@ def counter_final(history: History) -> Verdict:
     adds = [
         (call, amount_of(call.invoke)) for call in calls if call.invoke.f != "read" and call.type != "fail"
     ]
+    # The last acknowledgement of an addition, or the last invocation of one that crashed, whichever came later.
     last_change = max((_last_known_op(call) for call, _ in adds), key=order, default=None)
     reads = _final_reads(history, calls, last_change)
 
@@ -132,7 +133,8 @@ def _is_subset_sum(target: int, amounts: Sequence[int]) -> bool | None:
     if target in (0, sum(amounts)):
         return True
 
-    # Make all amounts positive. Start from the sum of the negative ones: leaving one of them out then adds its size.
+    # Reduce the problem to positive amounts. Assume that all negative amounts are chosen, and take them off the target.
+    # Dropping one of them again, such as -3, then has the same effect as choosing the amount +3.
     target -= sum(amount for amount in amounts if amount < 0)
     # Every sum is a multiple of the amounts' greatest common divisor, so count in that unit to keep the numbers small.
     unit = gcd(*amounts)
@@ -140,7 +142,7 @@ def _is_subset_sum(target: int, amounts: Sequence[int]) -> bool | None:
         return False
     target //= unit
 
-    # Bundles of 1, 2, 4, … equal amounts, and one of the remainder, can make up any number of them.
+    # Merge equal amounts to save steps. Ten amounts of 1 become the bundles 1, 2, 4 and 3, which give the same sums.
     bundles = []
     for size, remaining in Counter(map(abs, amounts)).items():
         bundles += [size // unit * part for part in _doubling_parts(remaining)]

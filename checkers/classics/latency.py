@@ -56,8 +56,8 @@ def latencies(history: History) -> list[Latency]:
 def latency(history: History, *, bound_ms: float, share: float = 0.99) -> Verdict:
     """Check that, for each function, the fraction `share` of its operations succeeded within `bound_ms`.
 
-    Failed operations are ignored, and crashed ones count as never answered. The verdict is unknown if it depends on
-    crashed operations whose clients gave up before the limit.
+    Failed operations are ignored. A crashed operation took at least as long as its client waited, and may never have
+    been answered. The verdict is unknown if it depends on crashed operations whose clients gave up before the limit.
     """
     calls = list(history.calls())
     _, end_ns = _span(history) if calls else (0, 0)
@@ -67,19 +67,18 @@ def latency(history: History, *, bound_ms: float, share: float = 0.99) -> Verdic
     functions = sorted({call.invoke.f for call in calls if call.type != "fail"})
     for f in functions:
         calls_of_f = [call for call in calls if call.invoke.f == f and call.type != "fail"]
-        # The true quantile is between these two: a crashed operation took at least as long as its client waited.
-        waited_ms = _quantile_ms(calls_of_f, share, lambda call: _took_ns(call, end_ns))
+        # The true quantile is between two bounds. The lower one assumes that each crashed operation was answered
+        # just when its client gave up, and the upper one that it was never answered.
+        at_least_ms = _quantile_ms(calls_of_f, share, lambda call: _took_ns(call, end_ns))
         at_most_ms = _quantile_ms(
             calls_of_f, share, lambda call: _took_ns(call, end_ns) if call.type == "ok" else math.inf
         )
 
-        worst_ms = max(worst_ms, waited_ms)
+        worst_ms = max(worst_ms, at_least_ms)
         name = f"p{share * 100:g} of {len(calls_of_f)} {f} operations"
-        if waited_ms > bound_ms:
+        if at_least_ms > bound_ms:
             slow_calls = [call for call in calls_of_f if _took_ns(call, end_ns) / 1e6 > bound_ms]
-            message = (
-                f"{name} is {waited_ms:.1f} ms, over {bound_ms:g} ms; {len(slow_calls)} took longer than that"
-            )
+            message = f"{name} is {at_least_ms:.1f} ms, over {bound_ms:g} ms; {len(slow_calls)} took longer than that"
             max_ops_listed = 20
             ops = tuple(call.invoke.index for call in slow_calls[:max_ops_listed])
             anomalies.append(Anomaly("too-slow", message, ops, time_ns=slow_calls[0].invoke.time_ns))

@@ -65,11 +65,12 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
     """
     delivery = "at-least-once" if at_least_once else history.facts.get("delivery")
     allows_repeats = delivery == "at-least-once"
-    compete = competing_consumers or bool(history.facts.get("competing_consumers"))
-    groups = Groups(delivery, compete=compete)
+    consumers_compete = competing_consumers or bool(history.facts.get("competing_consumers"))
+    groups = Groups(delivery, compete=consumers_compete)
 
     # Collect what was sent to each log, and what was polled from it.
     logs: dict[str, _Log] = {}
+    # These are needed first, because a crashed send counts as stored if one of its records was polled.
     polled_values = _polled_values(history)
     for call in history.calls():
         _read_sends(logs, call, polled_values)
@@ -201,15 +202,16 @@ class _Log:
         """
         op = call.invoke
         key = str(self.key)
-        for number, (offset, value) in enumerate(records):
+        for position_in_poll, (offset, value) in enumerate(records):
             value_id = identity(value)
             self.values[value_id] = value
             self.reports[offset].setdefault(value_id, op)
 
             # If the process has no position yet, it may start anywhere.
             previous_offset, previous_op = positions.get(key, (offset - 1, op))
-            # With repeats, a poll may start further back. Within a poll, only a delivered record can come again.
-            may_go_back = allows_repeats and (number == 0 or value_id in self.polled)
+            # If repeats are allowed, the first record of a poll may have any earlier offset. A later record of the poll
+            # may go back only if it is a redelivery, that is, if some poll has already returned it.
+            may_go_back = allows_repeats and (position_in_poll == 0 or value_id in self.polled)
             if in_order and offset <= previous_offset and not may_go_back:
                 yield self._reordered_poll(op, offset, previous_op, previous_offset)
             elif gapless and offset > previous_offset + 1:
@@ -247,7 +249,7 @@ class _Log:
             yield self._anomaly("unexpected", f"{result} before {named(send)} sent it", poll, send)
 
     def losses(self, *, has_crashed_polls: bool) -> tuple[list[Anomaly], int]:
-        """Return the `lost` anomalies, and the number of further missing records, which a crashed poll may have got."""
+        """Return the `lost` anomalies, and the count of other missing records that a crashed poll may have received."""
         polls = self._polls_by_offset()
         highest_offset = max(polls, default=-1)
         was_jumped_over = self._gap_test()
@@ -265,7 +267,9 @@ class _Log:
             else:
                 anomalies.append(self._lost(value_id, offset, highest_offset, polls[highest_offset]))
 
-        # Then the others. If a poll has crashed, only a process that started at offset 0 can prove their loss.
+        # Then the missing records whose offset is unknown or beyond all polls. Such a record is lost if it was
+        # overtaken: a record that was sent after it has been polled. If a poll has crashed, the later record is proof
+        # only if it lies in the part of the log that one process has read from offset 0.
         trusted_offset = self.replayed if has_crashed_polls else highest_offset
         all_overtaken = list(self._overtaken(highest_offset, up_to=highest_offset))
         certainly_overtaken = list(self._overtaken(highest_offset, up_to=trusted_offset))
@@ -494,6 +498,7 @@ def _read_polls(
             # A position is the offset that was polled last, so it is one below the offset that must come next.
             positions[process] = {key: (offset - 1, call.invoke) for key, offset in starts.items()}
             replayed_keys[process] = {key for key, offset in starts.items() if offset == 0}
+            # Record that the process has joined a consumer group, or has left its group.
             groups.move(call.invoke)
             continue
 

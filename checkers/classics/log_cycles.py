@@ -52,7 +52,8 @@ def uncommitted_polls(polled: Sequence[Polled]) -> Iterator[Anomaly]:
             message = f"log {record.key!r}: {named(poll)} polled {record.value!r}, its own send, before it committed"
             yield Anomaly("precommitted-read", message, (poll.index,), time_ns=poll.time_ns)
         elif poll_end is None or not precedes(poll_end, record.sender.invoke):
-            # A record that was polled before it was sent is left out, because it is reported as `unexpected`.
+            # The sender must commit before the poller. The condition above leaves out a record that was polled before
+            # it was sent, because log.py reports that record as `unexpected`.
             dependencies.append(record)
 
     # There can be a cycle only if some transaction is both a sender and a poller.
@@ -83,7 +84,7 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
         if end is not None:
             returns.append((end, number))
     moment_count = len(returns) + 1
-    # The graph needs one node for each transaction, since only the order of the commits matters.
+    # The 1 is the number of nodes for each transaction. One is enough, since only the order of the commits matters.
     graph = Graph(len(calls), 1, moment_count)
 
     # A sender commits before its poller.
@@ -93,7 +94,7 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
         graph.link(sender, poller, Precedence(sender, poller, WR, read=record_number))
 
     # Real time is a chain of further nodes, the moments. Each return leads to a new moment, and each moment leads to
-    # the transactions that are invoked before the next one.
+    # the transactions that are invoked before the next one. `graph.moment` is the first node of the chain.
     moment = graph.moment
     for op, number in sorted(invocations + returns, key=lambda event: order(event[0])):
         if op.type == "invoke":

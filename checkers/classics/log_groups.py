@@ -83,6 +83,7 @@ class Groups:
         """
         self.compete = compete
         self.may_redeliver = delivery != "at-most-once"
+        # The name of the guarantee, for messages, if it forbids redelivery.
         self._no_repeats_promise = delivery if delivery in ("at-most-once", "exactly-once") else None
         self._may_lose = delivery not in ("at-least-once", "exactly-once")
         self._in_order = delivery != "at-least-once" and not compete
@@ -116,8 +117,9 @@ class Groups:
     def polled(self, name: str, call: Call, answers: Answers | None, *, is_certain: bool) -> None:
         """Record what a member's operation polled.
 
+        name:       the name of the member's group
         answers:    the results of the operation's polls; None if they are unknown
-        is_certain: whether the operation has committed
+        is_certain: whether the operation has certainly committed; if not, its outcome is unknown
         """
         group = self._groups[name]
         if answers is None:
@@ -178,20 +180,23 @@ class Groups:
         if received or key in group.keys:
             self._unreached_count += unreached_count
 
-        # Each crashed poll can explain one skip. The earliest one is last in this list, and is used first.
+        # Each crashed poll can explain one skip. The list is a stack, from which the earliest crash is taken first.
         unused_crashes = []
         if self._may_lose:
             unused_crashes = sorted(group.unrecorded_polls, key=lambda call: order(call.invoke), reverse=True)
+        # {offset of a record: offset of the record before it in the log}
         previous_offsets = {}
         if unused_crashes:
             previous_offsets = {later.offset: earlier.offset for earlier, later in pairwise(records)}
-        # With competing members, one crashed poll can explain several skips. These say when the poll that was used
-        # last has crashed, and until when it may have taken turns with other members.
+        # If members compete for single records, the records of one crashed poll need not be consecutive, so one crash
+        # can explain several skips. These two variables describe the crash that was used last, and stay None if members
+        # do not compete. The second is the later of the crash and the end of the poll that followed its first skip.
         crashed_at: Op | None = None
         taking_turns_until: Op | None = None
 
         for skip in sorted(skips, key=lambda skip: order(_end(skip.next_poll))):
             next_poll = skip.next_poll
+            # The last crash also explains this run if the poll after the run started before `taking_turns_until`.
             is_tolerated = taking_turns_until is not None and precedes(next_poll.invoke, taking_turns_until)
             if crashed_at and not is_tolerated:
                 # Another member may have taken a record while the crashed poll was running, and so have cut the
@@ -201,6 +206,7 @@ class Groups:
                 polls_before_run = received.get(offset_before_run)
                 if polls_before_run:
                     is_tolerated = precedes(polls_before_run[0].invoke, crashed_at)
+            # Otherwise use up a new crash, which must have started before the group moved past the run.
             if not is_tolerated and unused_crashes and precedes(unused_crashes[-1].invoke, _end(next_poll)):
                 is_tolerated = True
                 crashed_poll = unused_crashes.pop()

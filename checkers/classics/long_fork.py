@@ -38,6 +38,7 @@ def long_fork(history: History) -> Verdict:
     """
     calls = list(history.calls())
     writes = _Writes.of(calls)
+    # Operations may have any name. A read is any acknowledged transaction that has only "r" micro-operations.
     reads = []
     for f in {call.invoke.f for call in calls}:
         reads += [read for read in _reads(acknowledged(calls, f)) if read.keys]
@@ -79,6 +80,7 @@ def long_fork(history: History) -> Verdict:
             "reads": len(reads),
             "groups": len(groups),
             "group_sizes": sorted({len(group) for group in groups}),
+            # An early read saw none of the writes of its keys, and a late read saw all of them.
             "early_reads": sum(not read.seen for read in reads),
             "late_reads": sum(len(read.seen) == len(read.keys) for read in reads),
         },
@@ -178,7 +180,10 @@ def _forks(members: Sequence[_Read], writers: dict[Hashable, list[Op]]) -> Itera
 def _fork(
     first: _Read, first_key: Hashable, second: _Read, second_key: Hashable, writers: dict[Hashable, list[Op]]
 ) -> Anomaly:
-    """Return the anomaly for two reads, each of which saw the write of its own key but not that of the other's."""
+    """Return the anomaly for two reads of the same keys that saw two writes in opposite orders.
+
+    `first` saw the write of `first_key` but not that of `second_key`. For `second`, it is the other way round.
+    """
     writes = [*writers.get(first_key, ()), *writers.get(second_key, ())]
     written_by = f" (written by {named(writes[0])} and {named(writes[1])})" if len(writes) == 2 else ""
     first_name = repr(first.keys[first_key])

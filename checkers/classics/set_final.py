@@ -53,6 +53,7 @@ def set_final(history: History) -> Verdict:
         element.acknowledged is not None and precedes(element.acknowledged, last_read)
         for element in adds.values()
     )
+    # The elements whose adds crashed. Those that a final read shows anyway count as "recovered".
     crashed_keys = {key for key, element in adds.items() if element.invoke and not element.acknowledged}
     if len(final_reads) > 1:
         reads_show = f"{len(final_reads)} final reads show"
@@ -62,6 +63,7 @@ def set_final(history: History) -> Verdict:
         NAME,
         f"{reads_show} {count(due_count, 'element')}, all that had been acknowledged",
         anomalies=anomalies,
+        # This checker cannot judge removed elements. REMOVES is the message that says so.
         unknown=[REMOVES] if removed_keys else [],
         vacuous=[] if due_count else ["no add was acknowledged before the final read, so none could be lost"],
         evidence=evidence

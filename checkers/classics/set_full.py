@@ -53,7 +53,7 @@ def set_full(history: History, *, linearizable: bool = False) -> Verdict:
     fates = _fates(adds, reads, final_reads, first_shown)
     outcome_counts = Counter(fate.outcome for fate in fates)
     stale = [fate for fate in fates if fate.outcome == "stable" and fate.missed is not None]
-    unread = [fate for fate in fates if fate.outcome == "never-read" and fate.element.acknowledged]
+    unread_fates = [fate for fate in fates if fate.outcome == "never-read" and fate.element.acknowledged]
 
     anomalies = [_lost(fate) for fate in fates if fate.outcome == "lost"]
     anomalies += _duplicates(reads)
@@ -65,23 +65,25 @@ def set_full(history: History, *, linearizable: bool = False) -> Verdict:
         f"{count(outcome_counts['stable'], 'element')} stayed once known, {len(stale)} of them stale at first"
     )
     warnings = list(unanswered(history))
-    if unread and reads:
+    if unread_fates and reads:
         warnings.append(
-            f"no read started after {count(len(unread), 'element')} had been acknowledged, such as"
-            f" {unread[0].element.value!r}, so a loss would not show; end with a read at every node"
+            f"no read started after {count(len(unread_fates), 'element')} had been acknowledged, such as"
+            f" {unread_fates[0].element.value!r}, so a loss would not show; end with a read at every node"
         )
 
     unknown = []
     remove_evidence = {}
+    # Removed elements were left out above. They can be judged only if our workload `set` issued the removes. Otherwise
+    # the verdict is unknown, with the message REMOVES.
     if judges_removes(history):
-        removes = removed_elements(history, linearizable=linearizable)
-        anomalies += removes.anomalies
-        remove_evidence["removed"] = removes.judged
-        summary += f"; {count(removes.judged, 'removed element')} stayed away"
-        if removes.undecided:
+        remove_result = removed_elements(history, linearizable=linearizable)
+        anomalies += remove_result.anomalies
+        remove_evidence["removed"] = remove_result.judged
+        summary += f"; {count(remove_result.judged, 'removed element')} stayed away"
+        if remove_result.undecided:
             warnings.append(
-                f"the final reads differ in {count(len(removes.undecided), 'element')}, such as"
-                f" {removes.undecided[0]!r}; a remove with an unknown outcome may have taken effect between them,"
+                f"the final reads differ in {count(len(remove_result.undecided), 'element')}, such as"
+                f" {remove_result.undecided[0]!r}; a remove with an unknown outcome may have taken effect between them,"
                 " or the replicas have diverged"
             )
     elif removed_keys:
@@ -216,14 +218,16 @@ def _classify(
     """
     if known_since is None:
         return _Fate(element, "never-read", None, None, None)
+    # A read may lack the element unless it started after the element was known. Only such a later read has missed it.
     missed = absent if absent is not None and precedes(known_since, absent.invoke) else None
 
     # The element's latency is measured until the start of the read `latency_end`.
     if missed is not None and missed is reads[-1]:
-        # The last read lacks the element. Find the first read that started after the last sign of it.
+        # The last read lacks the element. For the report, find the first read of those that lack it for good: the first
+        # that started after the element was known, and after the last read that shows it had started.
         outcome = "lost"
-        last_sign = max(order(known_since), order(shown.invoke)) if shown else order(known_since)
-        missed = reads[bisect_right(reads, last_sign, key=lambda read: order(read.invoke))]
+        last_present_order = max(order(known_since), order(shown.invoke)) if shown else order(known_since)
+        missed = reads[bisect_right(reads, last_present_order, key=lambda read: order(read.invoke))]
         latency_end = shown
     elif finally_absent is not None and precedes(known_since, finally_absent.invoke):
         # The last read shows the element, but another final read lacks it. So some node has lost it.

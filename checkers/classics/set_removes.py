@@ -48,7 +48,7 @@ def judges_removes(history: History) -> bool:
 def removed_elements(history: History, *, linearizable: bool) -> Removed:
     """Check the elements that may have been removed. Each such element has one remove that succeeded or crashed.
 
-    linearizable: whether every read must be up to date. Otherwise only the final reads and the last read must be
+    linearizable: whether no read may be stale. Otherwise all reads may be stale except the final ones and the last one
 
     The result has the anomalies, the number of removes that a later read has tested, and the elements on which the
     final reads disagree without proving a violation.
@@ -91,6 +91,7 @@ def removed_elements(history: History, *, linearizable: bool) -> Removed:
             message = f"{_describe_remove(remove, acknowledgement, late_reads[0])}, but this read shows it"
             anomalies.append(_stale(message, remove, late_reads[0]))
         elif linearizable and element is not None:
+            # Before its remove, the element must not be missing from any read either.
             anomalies += _missed(element, remove, showing_reads, reads)
 
         # After a crashed remove, the final reads may show the element or not, but it must not come back.
@@ -166,7 +167,8 @@ def _missed(
     if not proofs:
         return
     present_from = min(proofs, key=order)
-    # The element was there when its remove began, and, since it is added only once, until its last showing read began.
+    # The element was in the set at least until its remove began. If a later read shows it, it was there until that read
+    # began, because an element is added only once and so cannot have left the set and come back.
     present_until = max([remove, *(read.invoke for read in showing_reads)], key=order)
 
     showing_indices = {read.invoke.index for read in showing_reads}

@@ -56,7 +56,7 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
     """Check that each element was dequeued as often as it was enqueued.
 
     at_least_once: whether an element may be delivered more than once. If this is set and `auto_ack` is not,
-        every lost element is an anomaly
+        crashed dequeues cannot explain a missing element
     auto_ack: whether a crashed dequeue may have removed an element permanently
 
     A successful dequeue of nil means that the queue was empty. Raises HistoryError if a drain did not return a list.
@@ -65,8 +65,9 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
     by_key = _elements(calls)
     empties = _EmptyObservations(calls)
 
-    # An element is due if it was acknowledged before the queue was last found empty. It is lost if it is due more
-    # often than it came out, and unchecked if it was acknowledged only later and did not come out.
+    # Count per element, since one value may be enqueued several times. An enqueue is due if it was acknowledged before
+    # the queue was last found empty. Each due enqueue without a dequeue is lost. A later enqueue without a dequeue is
+    # unchecked: the element may still be in the queue.
     due_count = 0
     unchecked_count = 0
     lost_times: dict[Hashable, int] = {}
@@ -95,6 +96,7 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
     unknown: list[str] = []
     warnings: list[str] = []
     missing = f"{count(lost_count, 'acknowledged element')} never came out, and may be lost, or taken by"
+    # Missing elements are anomalies only if the crashed calls cannot have removed all of them.
     if lost_count and unrecorded_drain_count:
         unknown.append(
             f"{missing} {count(unrecorded_drain_count, 'drain')} that crashed without a list of elements"
@@ -284,7 +286,7 @@ def _missing_too_early(
                 return None  # The queue has delivered this element late.
         losses += [(found_empty, element.value)] * lost_times.get(key, 0)
 
-    # The n-th loss needs n crashed dequeues that began before it showed.
+    # The first n losses can be explained only if n crashed dequeues began before the n-th loss was observed.
     losses.sort(key=lambda loss: order(loss[0]))
     for (found_empty, value), taker in zip(losses, takers, strict=False):
         if precedes(found_empty, taker):

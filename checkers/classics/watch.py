@@ -66,7 +66,7 @@ def watch(history: History) -> Verdict:
     polls = [(call, _batches(call)) for call in calls if call.invoke.f == "poll"]
     batches = [(call, batch) for call, poll_batches in polls for batch in poll_batches]
 
-    # The log consists of what publishers and watchers were told.
+    # Reconstruct the log from the positions reported to publishers (done by `_Log`) and to watchers.
     delivered_positions = set()
     for call, batch in batches:
         for position, element in batch["events"]:
@@ -160,6 +160,7 @@ class _Log:
             self._by_element[key] = event
 
     def close(self) -> None:
+        """Sort the positions for `first_from`. Call this after the last event has been added."""
         self.positions = sorted(self.events)
 
     def first_from(self, position: int) -> _Event | None:
@@ -243,6 +244,8 @@ def _silences(log: _Log, call: Call, batches: Sequence[dict[str, Any]]) -> Itera
             # No second subscription was tried, so the system may only have been slow.
             yield message
         elif next_batch["events"] or "compacted" in next_batch:
+            # The event was available, so the first subscription had stalled. If the new subscription was silent too,
+            # this batch proves nothing, and the next one is judged in its turn.
             yield _anomaly(
                 "stalled-watch", f"{message}; a new subscription there was served", due_event.call, call
             )

@@ -62,7 +62,10 @@ def op_maps_of(
 
     Each op map is paired with the number of its record.
 
-    unused: an output set. If a record has no value, the names of its unknown fields are added to this set
+    records: (number, record) for each record of the file
+    locate:  converts a record's number to its location in the file, for error messages
+    unused:  an output set. If a record has no value, the names of its unknown fields are added to this set, since one
+             of them may hold the value
     """
     ops: list[tuple[int, OpMap]] = []
     for number, fields in _operations(records, locate):
@@ -81,6 +84,7 @@ def op_maps_of(
         return op.time, op.type != "invoke"
 
     ops.sort(key=time_with_invocations_first)
+    # A process can have only one open operation, whereas the operations of a Porcupine client may overlap.
     return list(_one_at_a_time(ops))
 
 
@@ -185,13 +189,18 @@ def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
 
 
 def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
-    """Return the type, value and error of a completion. Raises ValueError."""
+    """Return the type, value and error of a completion. Raises ValueError.
+
+    argument: the value of the operation's invocation
+    answer:   the record's fields, including those of its output
+    """
     status = answer.get("status") or "ok"
     error = answer.get("error") or None
     if plain(status) not in _STATUS:
         raise ValueError(f"status {shown(status)}; expected one of {', '.join(_STATUS)}")
 
-    # A query for a missing key has succeeded, even if the client reports that as an error.
+    # A query for a missing key has succeeded, even if the client reports that as an error such as "ErrNoKey".
+    # `plain` normalizes the spelling.
     if f in _QUERIES and plain(error).endswith(("nokey", "notfound")):
         return {"type": "ok", "value": None}
     kind = _STATUS[plain(status)]

@@ -114,8 +114,9 @@ class Edn:
         valid EDN, is truncated, or has other values between the collections.
         """
         tokens = enumerate(chain.from_iterable(_pieces(self._text)))
-        # `values` maps a token to its value, or to a _Mark if it is syntax such as a bracket. `plain_keys` is a cache.
-        values = Tokens()
+        # `token_values` maps a token to its value, or to a _Mark if it is syntax such as a bracket.
+        # `plain_keys` is a cache in which `_map` remembers the sets of keys that it has validated.
+        token_values = Tokens()
         plain_keys: set[tuple[Any, ...]] = set()
 
         # The innermost open collection: its items so far, its opening bracket, and the number of that token.
@@ -124,13 +125,14 @@ class Edn:
         opener_number = 0
         # The same for each collection around it, and for the top level.
         stack: list[tuple[list[Any], _Mark, int]] = []
-        # How many brackets enclose the collections to yield. It is -1 until the first bracket of the file decides it.
+        # How many brackets enclose the collections to yield: 1 if the file starts with a vector or list, and 0 if it
+        # starts with a map. It is -1 until the first bracket has been read.
         yield_depth = -1
 
         number = 0
         try:
             for number, token in tokens:
-                value = values[token]
+                value = token_values[token]
                 if value.__class__ is not _Mark:
                     items.append(value)
                     continue
@@ -155,6 +157,8 @@ class Edn:
                     first_token_number = opener_number
                     items, opener, opener_number = stack.pop()
 
+                    # A deeper collection becomes an item of its parent. One at `yield_depth` is yielded instead, so at
+                    # that depth `items` must stay empty, and so must the outer vector.
                     depth = len(stack)
                     if depth > yield_depth:
                         items.append(collection)
@@ -164,7 +168,7 @@ class Edn:
                     elif depth == yield_depth:
                         yield first_token_number, collection
                 elif kind == "discard":
-                    _skip_discarded(tokens, values)
+                    _skip_discarded(tokens, token_values)
         except ValueError as error:
             raise HistoryError(f"{self.place(number)}: {error}") from None
 
@@ -268,6 +272,7 @@ def _canonical_set(items: list[Any]) -> list[Any]:
 def _map(mark: _Mark, items: list[Any], plain_keys: set[tuple[Any, ...]]) -> dict[str | int, Any]:
     """Build a dict from a list of alternating keys and values.
 
+    mark:       the opening bracket. If it has a namespace, as in #:user{:id 1}, the keys get that prefix: "user/id"
     plain_keys: a cache of key tuples that were already validated. It saves time, since most maps have the same keys
     """
     keys = tuple(items[::2])
@@ -375,7 +380,10 @@ def _tag(token: str) -> _Mark:
 
 
 def _number(token: str) -> int | float | str:
-    """Parse a number. Return the token itself if no int or float can hold it exactly. Raises ValueError."""
+    """Parse a number. Raises ValueError.
+
+    A ratio, a hexadecimal number, or a long decimal with the suffix M is not converted: the result is the token itself.
+    """
     if len(token) > MAX_DIGITS:
         raise ValueError(f"a number has {len(token)} characters; the limit is {MAX_DIGITS}")
     if integer := _INTEGER.fullmatch(token):

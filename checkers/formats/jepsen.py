@@ -71,9 +71,11 @@ def read_edn(text: str, path: Path, order: Order | None = None) -> History:
         maps = read_op_maps(text)
         if maps is not None:
             with suppress(HistoryError):
+                # "unrecorded" says that a read of nil has no recorded result.
                 history = _history(
                     maps, lambda number: place_of_line(text, path, number), "unrecorded", order
                 )
+                # `unpacked` converts the history's table of columns to a list of operations.
                 return history.unpacked()
     edn = Edn(text, path)
     return history_of(edn.collections(), edn.place, order=order)
@@ -137,7 +139,8 @@ def history_of(
             raise HistoryError(
                 f"{locate(first_number)}: records with Call and Return are always ordered by their times; omit --order"
             )
-        # `op_maps_of` adds to this set the unknown fields of records without a value, since one of them may hold it.
+        # `op_maps_of` fills this set with the unknown fields of records that have no value. The user is told about
+        # them, because the value may be in one of these fields.
         unused: set[str] = set()
         numbered_ops = op_maps_of(all_records, locate, unused)
 
@@ -164,6 +167,7 @@ def _history_of_op_maps(
     clock_candidates: dict[Any, dict[int, Any]] = {}
     # The unknown fields of successful operations that have no value. The value may be in one of them.
     unused_fields: set[Any] = set()
+    # The number of the current record, which the error message below needs.
     number = 0
     try:
         for position, (number, original) in enumerate(records):
@@ -272,6 +276,7 @@ class _Operations:
             for column in distinct_columns.values():
                 _remove_rows(column, nemesis_rows)
 
+        # Some of Elle's test cases list only completions.
         if "invoke" not in types:
             position, maps = _with_invocations(position, maps)
         self.position = position
@@ -324,7 +329,9 @@ class _Operations:
         process_numbers: dict[Any, int] = {}
         crashed_names: set[Any] = set()
 
-        # The loop runs for every line, so it uses local names, and calls methods only for unusual lines.
+        # The loop runs for every line, so it uses local names, and calls methods only for unusual lines. The two
+        # `_repair` methods fill in a missing `f` or value, and raise ValueError for any other problem.
+        # ABSENT marks an op map that has no :value at all, as opposed to nil.
         process = self.process
         fs = self.f
         times = self._comparable_times
@@ -379,7 +386,8 @@ class _Operations:
         Raises HistoryError if the file's indices do not increase from line to line.
         """
         if _types(self.index) != {int}:
-            # An invocation that we have inserted has the same position as its completion.
+            # An invocation that we have inserted has the same position as its completion. Indices must be unique, so
+            # in that case the rows are numbered instead.
             are_positions_unique = grows(self.position)
             return self.position if are_positions_unique else range(len(self.position))
         if not grows(self.index):
@@ -514,7 +522,7 @@ class _Timeline:
         return replace(history, by_time=self._by_time)
 
     def _lines_back(self) -> list[int]:
-        """Return the positions of the operations whose time is earlier than that of an operation on a previous line."""
+        """Return the rows of the operations whose time is earlier than that of an operation on a previous line."""
         if self._operations.times_grow:
             return []
         times = self._times
@@ -601,7 +609,8 @@ class _Timeline:
         has_no_nodes = operations.node.count(None) == len(processes)
         witnesses = operations.node if has_no_nodes else [None] * len(processes)
         table = Table((indices, times, processes, *other_columns, witnesses), operations.ends)
-        # `ends` holds only for the order of the lines, so any other order cannot use the table itself.
+        # A Table pairs its rows by `operations.ends`, which is correct only in the order of the lines. In any other
+        # order, the history gets a plain list of the operations.
         return History(table if arrangement is None else list(table), facts=facts)
 
     def _increasing_times(self, file_times: Sequence[int]) -> Sequence[int]:
@@ -661,8 +670,8 @@ def _changes_what_came_before(types: Sequence[str], times: Sequence[int]) -> boo
     highest_rank = -1
     for row, kind in enumerate(types):
         if kind == "invoke":
-            # The same operations have ended in both orders if they are equally many, and if those above this line
-            # are the first ones by time.
+            # The same operations must have ended before this invocation in both orders. That needs two things: their
+            # counts are equal, and the n completions above this line are also the first n completions by time.
             is_same_count = ended_by_time[row] == ended_count
             are_first_by_time = highest_rank < ended_count
             if not (is_same_count and are_first_by_time):

@@ -50,7 +50,7 @@ def array_op_maps(pieces: Iterable[bytes]) -> Iterator[Columns]:
 
     Raises ValueError if the file must be parsed as a whole.
     """
-    # The elements that are not parsed yet, after an opening bracket.
+    # The part of the array that is not parsed yet. It starts with "[", so that adding "]" gives an array of its own.
     text = b""
     for piece in pieces:
         text += piece

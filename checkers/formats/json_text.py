@@ -91,7 +91,11 @@ def parse_lines(text: bytes) -> list[Any]:
 
 
 def parse_file(text: str, path: Path | str) -> Any:
-    """Read a file that is one JSON value, of any depth. Raises HistoryError with path:line:column."""
+    """Parse a file that is one JSON value. Raises HistoryError with path:line:column.
+
+    Unlike `parse`, this does not enforce MAX_DEPTH; the caller must call `expect_shallow` if it needs that limit.
+    Only a value that is so deep that the parser itself runs out of stack is rejected here.
+    """
     # Estimate the size of the parsed value from its objects and items, to fail before the memory runs out.
     MEMORY.expect_room(len(text) + _OBJECT_BYTES * text.count("{") + _ITEM_BYTES * text.count(","))
     try:
@@ -118,7 +122,8 @@ def expect_shallow(values: Iterable[Any]) -> None:
     """Raise ValueError if a value has more than MAX_DEPTH nesting levels. All values are traversed breadth-first."""
     level = values if isinstance(values, list) else list(values)
     for _ in range(MAX_DEPTH + 1):
-        # Keep only the containers of this level. Their items are the next level. Without dicts, a faster filter does.
+        # Keep only the containers of this level, whose items form the next level. If the level has no dict, a simpler
+        # and faster filter is enough. If it has no container at all, the bottom has been reached.
         types = set(map(type, level))
         if dict in types:
             level = [

@@ -33,12 +33,13 @@ def faults(ops: Iterable[NemesisOp]) -> list[dict[str, Any]]:
     it to the first line of the operation that ends it.
     """
     all_faults: list[dict[str, Any]] = []
+    # Consecutive lines with the same name are taken as one operation.
     for f, lines in groupby(ops, key=lambda op: op.f):
         times = [op.time_ns for op in lines]
         active_faults = [fault for fault in all_faults if fault["until_ns"] is None]
         # In "stop-partition", the action is "stop" and the target is "partition".
         action, _, target = f.partition("-")
-        # Some pairs share no target in their names. _PARTNERS maps such an ending operation to the one that it ends.
+        # Some operations do not name the fault that they end: "resume" ends "pause", for example (see _PARTNERS).
         partners = [fault for fault in active_faults if fault["f"] == _PARTNERS.get(f)]
 
         if action in _ENDS or partners:

@@ -219,7 +219,7 @@ def edn_op_maps(pieces: Iterable[str], *, share: bool) -> Iterator[Columns]:
     if closer:
         piece = piece[1:]
 
-    # Each piece is read only when another follows, because the last one needs special care.
+    # Each piece is read only when another follows, because the closing bracket must be removed from the last one.
     for next_piece in remaining:
         yield reader.read(piece)
         piece = next_piece
@@ -292,7 +292,8 @@ class _Reader:
         row_count = len(unmatched)
         unmatched_rows = list(compress(range(row_count), unmatched))
 
-        # Match the remaining lines against each other shape, and fill in their rows.
+        # Match the remaining lines against each other shape, and fill in their rows. After each round, `unmatched` has
+        # an entry only for the lines that this round has tried, and `unmatched_rows` has the rows of those still left.
         for shape in rarer_shapes:
             if not unmatched_rows:
                 break
@@ -322,8 +323,8 @@ class _Reader:
         ((_, record),) = Edn(line, "").collections()
         keys = tuple(map(str, record)) if type(record) is dict else ()
 
-        # A pattern ignores unknown keys. That is wrong if one is another spelling of a known field, or if it may hold
-        # the time or the value that the line lacks.
+        # The regular expression of a shape skips unknown keys. That would be wrong if such a key is another spelling of
+        # a known field, or if the line has no :time or :value and the unknown key may hold it instead.
         unknown_keys = set(keys) - _PATTERNS.keys()
         respelled_keys = {
             field for key, field in zip(keys, fields_of(keys), strict=True) if key in unknown_keys
@@ -362,6 +363,7 @@ class _Reader:
             return [None] * count
         if field in ("time", "index"):
             return _numbers(column)
+        # `shared` converts each distinct text only once.
         if field == "error":
             return shared(column, lambda text: _error(self._value(text)))
         return shared(column, self._tokens.__getitem__)
@@ -398,7 +400,8 @@ def _numbers(texts: list[Any]) -> list[Any]:
 
 def _parsed_as_json(texts: Sequence[str]) -> list[Any]:
     """Parse EDN values by rewriting them as JSON. Raises ValueError if that could change their meaning."""
-    # Each value is on a line of its own, with an empty one before and after it.
+    # Join the values, each on a line of its own. An empty line between them gives each value its own two line breaks,
+    # so that the replacement of "\nnil\n" also finds neighbouring nils.
     text = "\n".join(("", "\n\n".join(texts), "")).encode()
     if b"null" in text:
         raise ValueError("the symbol null would be read as nil")
@@ -418,6 +421,7 @@ def _parsed_as_json(texts: Sequence[str]) -> list[Any]:
         text = text.replace(edn, json_text)
     if has_vectors and b":" in text:
         text = _KEYWORD.sub(rb'"\1"', text)
+    # EDN separates the items of a vector with spaces, and JSON with commas.
     values = parse_lines(text.translate(_COMMAS) if has_vectors else text)
     if len(values) != len(texts):
         raise ValueError("one EDN value became several JSON values")

@@ -62,7 +62,9 @@ def shared(names: list[Any], convert: Callable[[Any], Any] = lambda name: name) 
 def shared_values(texts: Sequence[Any], parse: Callable[[list[Any]], list[Any]]) -> list[Any]:
     """Parse each distinct text once, so that equal values share one object.
 
-    Long lists also share their equal elements.
+    Equal elements of long lists share one object too. That saves memory if many reads return nearly the same list.
+
+    parse: converts a list of texts to the list of their values
     """
     distinct = list(dict.fromkeys(texts))
     values = dict(zip(distinct, parse(distinct), strict=True))

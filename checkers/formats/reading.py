@@ -267,11 +267,11 @@ def _decoded(raw: bytes, path: Path) -> str:
     try:
         text = raw.decode(encoding).removeprefix("\ufeff")
     except UnicodeDecodeError as error:
-        # Spreadsheets and the messages in logs may use the local code page. In them, invalid bytes become escapes,
-        # so that different values stay different.
+        # A spreadsheet or a log may be in a local code page, so these two formats are accepted anyway. Their invalid
+        # bytes become escapes such as \xe9, so that different values stay different.
         text = raw.decode(encoding, "backslashreplace").removeprefix("\ufeff")
         if encoding == "UTF-16" or not (is_table(text) or is_log(text)):
-            # The part before the error is text, and gives line and column.
+            # Decode the part before the invalid byte, to compute the line and column of that byte.
             valid_text = raw[: error.start].decode(encoding).removeprefix("\ufeff")
             raise HistoryError(
                 f"{place(path, valid_text, len(valid_text))}: not text in {encoding}"

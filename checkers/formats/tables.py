@@ -113,7 +113,8 @@ def _rows(text: str, path: Path, header: _Header) -> Iterator[tuple[int, list[st
 def _records(rows: list[tuple[int, list[str]]], path: Path, header: _Header) -> Iterator[tuple[int, Any]]:
     """Yield (line number, record) for each row, with the cells parsed as values. Raises HistoryError."""
     text_fields = _text_fields(rows, header)
-    # Spreadsheets use another delimiter in countries where the comma marks decimals.
+    # In countries where the comma marks decimals, spreadsheets use another delimiter. In such a file, "1.000" may mean
+    # one or a thousand, and `_expect_ungrouped` rejects a column that leaves this open.
     decimal_commas = header.delimiter != ","
     if decimal_commas:
         for field in set(header.fields) - text_fields:
@@ -197,6 +198,8 @@ def _value(cell: str, decimal_commas: bool) -> Any:
         )
     if not cell.startswith(("[", "{", "#{")):
         return _CONSTANTS.get(cell.lower(), cell)
+
+    # The cell holds a collection. Try JSON first, and then EDN.
     with suppress(ValueError):
         return parse(cell)
     with suppress(ValueError, HistoryError):

@@ -29,8 +29,8 @@ MOST_CHARACTERS = 1000
 def own_verdicts(name: str, check: Callable[[Operations], Any], history: History) -> list[Verdict]:
     """Run a user-defined check, and return its verdict and the verdicts of the models that it applied.
 
-    The check receives the run's Operations. These note whether the check looked at any of them (`seen`), which
-    operations it asked for in vain (`missing`), and the verdicts of its calls of `expect` (`verdicts`).
+    The check receives the run's Operations object, which records how the check uses it: whether the check got any
+    operation (`seen`), what it requested that the run lacks (`missing`), and the verdicts of its calls of `expect`.
 
     Each verdict has evidence["own"] set to True, which marks it as user-defined.
     """
@@ -53,7 +53,7 @@ def own_verdicts(name: str, check: Callable[[Operations], Any], history: History
     except BaseException as error:
         is_pytest_failure = type(error).__name__ == "Failed"  # pytest.fail raises this.
         if operations.missing:
-            # The system is not to blame for operations that the run lacks.
+            # The check probably failed because the run lacks operations that it needs. That proves no violation.
             unknown += operations.missing
         elif isinstance(error, AssertionError) or is_pytest_failure:
             anomalies.append(_anomaly(error, operations, history))

@@ -146,6 +146,8 @@ class Operations:
         op: the same call, as a user's check sees it
         """
         if self._history.facts.get("own_workload"):
+            # A user-defined workload records the plain arguments and results of the client's methods. The model says
+            # how they become the values of an invocation (`recorded.invoked`) and a completion (`recorded.completed`).
             convert = model_judge.returns(f)
             recorded = convert(op.value, op.result)
         else:

@@ -102,12 +102,12 @@ def may_suggest(model: str, history: History, wrong: Sequence[int]) -> bool:
     If no state can be guessed for that key, the caller need not guess states for the other keys.
     """
     calls = Calls.of(history.paired)
-    wrong_call = next(iter(calls.named(set(wrong)).values()), None)
-    if wrong_call is None:
+    violating_call = next(iter(calls.named(set(wrong)).values()), None)
+    if violating_call is None:
         return True
 
-    # Each value is [key, …].
-    key = wrong_call.invoke.value[0]
+    # Build a history of only the calls on that call's key. Each value is [key, …].
+    key = violating_call.invoke.value[0]
     values = calls.table.column("value")
     ops = []
     for call in calls.only([row for row in calls.rows if values[row][0] == key]):
@@ -122,6 +122,7 @@ def suggested(model: str, history: History, *, keyed: bool) -> Any:
 
     With `keyed`, the history has several objects, and the guess is {key: state} for those that have one.
     """
+    # The type of the model's state selects the way to guess: int for counters, list for collections, bool for locks.
     state_type: type | None = None
     if model in BEGINNINGS:
         _, state_type, _ = BEGINNINGS[model]

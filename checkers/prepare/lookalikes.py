@@ -61,7 +61,7 @@ def lookalike_keys(history: History, anomalies: Sequence[Anomaly]) -> Iterator[s
     """Yield a hint about the first key of an anomaly that looks like another key, such as "Ann" and "ann"."""
     keyed = looks_keyed(history)
     blamed_indices = {index for anomaly in anomalies for index in anomaly.ops}
-    # 1, 1.0 and true are equal in Python, so each key stands beside its type. This dict is used as an ordered set.
+    # 1, 1.0 and true are equal in Python, so each key is stored with its type. This dict is used as an ordered set.
     all_keys: dict[tuple[type, Any], None] = {}
     # {(type, key) that occurs in an anomaly: the index of the first such invocation}
     blamed_keys: dict[tuple[type, Any], int] = {}
@@ -81,6 +81,7 @@ def lookalike_keys(history: History, anomalies: Sequence[Anomaly]) -> Iterator[s
                 if index in blamed_indices or invocation in blamed_indices:
                     blamed_keys.setdefault((type(key), key), invocation)
 
+    # Look for another key that has the same normalized text as a key of an anomaly.
     keys_by_appearance: dict[str, list[Any]] = defaultdict(list)
     for _, key in all_keys:
         keys_by_appearance[_appearance(key)].append(key)

@@ -130,7 +130,10 @@ def after_writes(history: History) -> list[str]:
 
 
 def _first_writes(calls: Calls, keyed: bool) -> dict[Hashable, Op | None]:
-    """Return {key: completion of the key's first write}. A key maps to None if its data may have been removed."""
+    """Return {key: the earliest completion of a write to it}. A key maps to None if its data may have been removed.
+
+    calls: the successful calls other than reads
+    """
     first_writes: dict[Hashable, Op | None] = {}
     times, fs, values = calls.table.columns("time_ns", "f", "value")
     for row in calls.rows:

@@ -32,14 +32,15 @@ def expect_known(history: History, known: Collection[str], model: str) -> None:
 def with_arguments(history: History, commands: Collection[str]) -> tuple[History, list[Call]]:
     """Copy missing arguments from completions to invocations. Knossos allows "invoke add nil", then "ok add 5".
 
-    commands: the operations that have an argument
+    commands: the names of the operations that have an argument, such as "add"
 
     Return the new history, and the calls whose argument is still unknown. Such calls may have done anything, so they
     are removed from the history. Removing crashed calls cannot hide a violation, since they may never have happened.
-    But it can make a valid history look invalid.
+    But it can make a valid history look invalid. Failed calls are removed too, but are not returned: they had no
+    effect, so their argument does not matter.
 
-    In one case, nil is treated as a real argument and not as a missing one: a successful call of the function has the
-    argument nil, and no completion of that function supplies another argument.
+    Sometimes nil is a real argument, as in "write nil". This is assumed for all writes, for example, if some write of
+    nil succeeded, and if no write that was invoked with nil has another argument in its completion.
     """
     # This quick test avoids pairing the calls in the usual case, in which no client's invocation lacks its argument.
     nil_invocations = (history.ops[row] for row in nil_rows(history, "invoke", commands))
@@ -130,8 +131,10 @@ def without_versions(history: History) -> History:
 
     if next(invocations(), None) is None:
         return history
+    # The values of a single register are [version, value].
     if all(_lacks_version(op.f, op.value) for op in invocations()):
         return _with_values(history, _second_if_pair)
+    # With several registers, they are [key, [version, value]].
     if all(is_pair(op.value) and _lacks_version(op.f, op.value[1]) for op in invocations()):
         return _with_values(
             history, lambda value: [value[0], _second_if_pair(value[1])] if is_pair(value) else value
