@@ -25,9 +25,11 @@ def step(state: Any, operation: Operation) -> Any:
     """
     f = operation.f
     if state is LOST and f in ("get", "append"):
-        # No get returned a text that begins like the key's. So only a crashed get is possible, and appends cannot help.
+        # LOST stands for a text that is no prefix of any text that was read or expected. Appending to it cannot change
+        # that, and no completed get can have returned it.
         return LOST if f == "append" or operation.crashed else IMPOSSIBLE
     if f == "get":
+        # `there` turns "" into None, so that the two compare equal.
         matches = operation.crashed or operation.result is ANYTHING or there(operation.result) == there(state)
         return state if matches else IMPOSSIBLE
     if f == "put":
@@ -45,9 +47,9 @@ def there(value: Any) -> Any:
 def _effects(operations: Sequence[Operation]) -> list[Effect]:
     """Return the dependencies that say which operations must be removed together when a history is shrunk.
 
-    Without appends, the rules for a register apply. With appends, the result of a read is an initial string followed by
-    appended strings. The read then depends on every operation that wrote or appended a substring of that result.
-    The empty string and nil count as substrings. All other writes must have been overwritten before the read.
+    Without appends, the rules for a register apply. With appends, a read returns the text of one put followed by the
+    texts of appends. So the read depends on every put or append whose text occurs in its result, and on every write of
+    "" or nil. Any other write that took effect before the read must have been overwritten.
     """
     if not any(op.f == "append" for op in operations):
         return sources.effects(operations, _produced, _observed)

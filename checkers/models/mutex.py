@@ -85,6 +85,7 @@ def effects(operations: Sequence[Operation]) -> list[Effect]:
     group: list[int] | None = None
     for number, section in enumerate(_sections(operations)):
         acquires = [position for position in section if operations[position].f == "acquire"]
+        # A section with several acquires can neither end a group nor begin one. It joins the current group as a whole.
         if len(acquires) > 1:
             if group is not None:
                 group += section

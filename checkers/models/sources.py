@@ -27,9 +27,9 @@ def effects(
     operation. The value that a failed cas saw is unknown, so a write of any value may be its source. A crashed write
     never returns, so it may be the source of any later operation. Crashed writes of one value are removed together.
 
-    An operation without a possible source is a violation. It is kept together with the last write of its value that was
-    invoked early enough, or else with the first such write. Otherwise the shrunk history would wrongly suggest that the
-    value was never written.
+    If an operation has no possible source, the history is invalid. Such an operation still depends on one write of the
+    value that it saw: the last that was invoked before the operation returned, or else the first. Without that write,
+    the shrunk history would wrongly suggest that the value was never written.
     """
     produced_values = [produces(op) for op in operations]
     writes = _Writes(operations, produced_values)

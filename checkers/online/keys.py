@@ -91,8 +91,8 @@ class Keys:
     def __init__(self, read: Callable[[Sequence[tuple[int, int]]], list[Call]]) -> None:
         self._read = read
         self._live: dict[Hashable, _Key] = {}  # the keys that are in memory, by name
-        # Keys that are never retired: those without a proof, and one of each shape, so that the final check can tell
-        # whether the history is vacuous.
+        # Keys that are never retired: those without a verified linearization, and the first key of each _Shape. The
+        # final check sees only the keys in memory, and needs one of each shape to tell whether the history is vacuous.
         self._never_retired: set[Hashable] = set()
         self._shapes: set[_Shape] = set()
         self._violated: set[Hashable] = set()
@@ -119,7 +119,8 @@ class Keys:
                 if key is None:
                     key = live[name] = _Key()
                 key.used_at = self._call_count
-                # A call without any effect only adds a hint to a message, so a key with many calls does not keep it.
+                # A call that neither changed nor saw anything cannot affect the verdict, and at most adds a hint to a
+                # message. So it is not kept if the key has many calls already.
                 if len(key.calls) < _MAX_CALLS_WITH_FAILED or not _is_void(call):
                     key.calls.append(call)
                     key.result = None
@@ -170,7 +171,7 @@ class Keys:
         suspects = [call.invoke.index for call in calls if _key_of(call.invoke) in blamed_keys]
 
         if len(self._violated) >= MOST_WRONG:
-            # `_retire` drops keys unchecked from then on, so no verdict but NO can be trusted.
+            # After MOST_WRONG violations, `_retire` dropped keys unchecked. So only the verdict NO can be trusted.
             if verdict.valid is not Validity.NO:
                 return None, []
             warning = f"judging ended after {MOST_WRONG} keys that are not linearizable; there may be more"
@@ -223,6 +224,7 @@ class Keys:
             self._query("INSERT INTO proofs VALUES (?, ?)", (ascii(name), pickle.dumps(result)))
             return
 
+        # The key has no proof, or is the first of its shape. Put it back into memory with all of its calls.
         self._live[name] = _Key(self._all_calls(old_proof, key.calls), result=result)
         self._never_retired.add(name)
         if isinstance(result, _Proof):
@@ -343,7 +345,8 @@ def _prove(calls: Sequence[Call]) -> _Proof | Validity:
 
     answered = [op for op in operations if op.completed is not None]
     if any(op.result != op.argument for op in answered if op.f in ("write", "cas")):
-        # A completion has another value than its invocation. The final check deals with that.
+        # An update completed with a value that differs from its invocation's. UNKNOWN keeps the key in memory, so that
+        # the ordinary checker judges it at the end.
         return Validity.UNKNOWN
     shape = _Shape(
         is_list=model is APPEND,

@@ -39,12 +39,12 @@ class Scan:
         self._folder = folder
         self._columns = columns
         self._keys = Keys(partial(calls_at, file, folder)) if keyed else None
-        # How much of the file has been read, and the earliest and latest time in it.
+        # How much of the file has been read.
         self.bytes = 0
         self._lines = 0
         self._calls = 0
+        # The earliest and the latest time in the file. Both are set when the first block is read.
         self._first_ns = 0
-        # The first and the last time are set when the first block is read.
         self._last_ns = 0
         self._open: dict[Any, Op] = {}  # {process: its invocation that has not completed yet}
         self._crashed_processes: set[Any] = set()
@@ -68,8 +68,8 @@ class Scan:
             return False
 
         ops = parse_ops(block, self._file, self._lines + 1)
-        # The offset in the file right after each line. Operations are later found by it, so each index must be the
-        # number of its line.
+        # `line_ends` has the file offset right after each line. An operation is later looked up in these offsets by its
+        # index, so each index must equal the number of the operation's line, counted from 0.
         line_ends = np.flatnonzero(np.frombuffer(block, np.uint8) == ord("\n")) + (self.bytes + 1)
         if [op.index for op in ops] != list(range(self._lines, self._lines + len(line_ends))):
             raise IrregularError(

@@ -151,6 +151,7 @@ class Replay:
             # A tick, or another command that changes no list or register.
             return
 
+        # `want` is (op, key, value), which identifies the command across retries. `expected` matters only for a cas.
         client, seq, want, expected = parsed
         op, key, _ = want
         outcome = self._use_session(client, seq)

@@ -20,7 +20,8 @@ def at_most_once(history: History) -> Verdict:
     log = agreed_log(history)
     replay = Replay(log)
 
-    # If nodes applied different logs, their sessions differ too. The checker committed-log reports that.
+    # If nodes applied different logs, their sessions differ too, so outcomes cannot be compared with one replay. The
+    # verdict is then unknown, and the checker committed-log reports the different logs as a violation.
     disagreements = [
         f"{name_event(first)} and {name_event(second)} applied different entries at one index"
         for first, second in log.disagreements
@@ -45,7 +46,11 @@ def at_most_once(history: History) -> Verdict:
 
 
 def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
-    """Return an anomaly for each command whose outcome at a node differs from its outcome in a replay of the log."""
+    """Return an anomaly for each command whose outcome at a node differs from its outcome in a replay of the log.
+
+    The outcome is "applied", "no-session", "duplicate" (the command has the latest sequence number of its session) or
+    "stale" (it has a lower one).
+    """
     anomalies = []
     for index, command in replay.commands.items():
         for outcome, event in log.outcomes[index].items():
@@ -60,7 +65,7 @@ def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
                 kind = "applied-twice"
                 objection = f"it is {command.outcome}: index {first_index} already holds the same command"
                 if first_index == index:
-                    # This is no retry, so the replay skipped it only because it arrived too late.
+                    # The command is no retry. The replay skipped it because its session had run a later one already.
                     kind = "applied-stale"
                     objection = "a later command of the same session comes before it in the log"
                 shown_events = (log.entries[first_index], event)

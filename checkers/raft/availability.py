@@ -71,6 +71,7 @@ class _Outages:
         self.slowest_ns = 0
         self.longest_gap_ns = 0
 
+        # Judge each fault that paused or ended a minority of the nodes, for as long as no other fault was active.
         for fault in self._faults:
             silenced = [node for node in self._nodes if node in _silenced(fault)]
             if fault.took_effect and silenced and 2 * len(silenced) < len(self._nodes):
@@ -100,8 +101,9 @@ class _Outages:
         acknowledgements = map(_acknowledged_ns, self._invoked_between(start_ns, end_ns))
         acknowledged = sorted(at_ns for at_ns in acknowledgements if at_ns is not None and at_ns < end_ns)
 
-        # The first gap may include an election, unless the leader is known to have survived. That is known only for a
-        # period that begins with the fault. (The injection began at `inject_ns`, and was complete at `injected_ns`.)
+        # The first gap gets the longer limit, which allows for an election, unless the leader is known to be up. That
+        # is known only if the period begins with the fault, and the fault spared the node that led just before it.
+        # (The injection began at `inject_ns`, and was complete at `injected_ns`.)
         leader = self._leader_at(fault.inject_ns)
         has_leader = start_ns == fault.injected_ns and leader is not None and leader not in silenced
         bound_ns = BOUND_NS if has_leader else LEADER_BOUND_NS

@@ -37,7 +37,7 @@ def leader_completeness(history: History) -> Verdict:
         NAME,
         f"every entry committed in {count(len(highest_commits), 'term')} was on a majority's disks and in every later"
         " leader's log",
-        # A missing event may be the append that would show that an entry was on disk.
+        # If the event logs have gaps, nothing is reported: a missing `append` event may show that an entry was on disk.
         anomalies=[] if gaps else anomalies + incomplete_leaders,
         unknown=gaps,
         vacuous=[] if highest_commits else ["no leader ever committed an entry"],
@@ -68,8 +68,8 @@ def _check_commits(timeline: list[Event], nodes: list[str]) -> tuple[list[Anomal
             term = event["term"]
             entry_term = logs[node].term(index)
             if entry_term is None:
-                # A majority of followers may have the entry on disk before the leader does. The entry is then a new
-                # one, so it has the leader's term.
+                # The leader has no `append` event for this index yet, since followers may sync an entry before the
+                # leader does. Only a new entry can be missing from the leader's disk, so it has the leader's term.
                 entry_term = term
             if entry_term != term:
                 message = (

@@ -172,8 +172,8 @@ class _LogComparison:
                 )
             return
 
-        # The command had no effect. Either it is in the log at that index all the same, or the event logs are too
-        # incomplete to tell, or it was lost.
+        # The command had no effect in the replay. There are three cases: the log has it at that index but it did
+        # nothing there, the event logs are too incomplete to tell, or the command was lost.
         command = self.replay.commands.get(index) if index is not None else None
         if command is not None and command.want == expected_command:
             self._judge_ineffective(call, command)
@@ -292,8 +292,9 @@ class _LogComparison:
     # The order
 
     def judge_order(self) -> None:
-        """Report the calls that come in the log before a call that had completed when they started."""
-        # The `place` of a call is its log index. That of a read is the applied index from which it was answered.
+        """Report each call that started after another call had completed, yet comes before that call in the log."""
+        # `earlier` and `later` refer to real time. The `place` of a command is its log index, and the `place` of a read
+        # is the applied index from which it was answered.
         for earlier, later in out_of_order(self.placed):
             earlier_completion = _describe_completion(earlier)
             if later.is_command:

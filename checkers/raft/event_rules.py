@@ -79,8 +79,9 @@ class EventRules:
         self._term_at = term_at
         self._terms = terms
         self.leaders: dict[int, str] = {}  # by term
-        # {(term, candidate): the nodes that support its election}, and the candidates that asked for votes.
+        # {(term, candidate): the nodes that granted it a pre-vote for that term}. The watchdog fills this in.
         self.supporters: dict[tuple[int, str], set[str]] = {}
+        # The pairs (term, candidate) in which the candidate has asked for votes.
         self.candidates: set[tuple[int, str]] = set()
         # The terms in which an election has begun.
         self.begun: set[int] = set()
@@ -121,12 +122,13 @@ class EventRules:
         base = fields["base_index"]  # the last index in the node's snapshot
         last_index = fields["last_index"]
         last_term = fields["last_term"]
-        # The records that it was writing may or may not have reached the disk.
+        # The records that the node was writing may or may not have reached the disk, so two logs are possible. Both are
+        # kept in `before`, where `_append` compares the recovered entries with them.
         observed.before = observed.disk, _terms_after(observed.disk, self.ledger, observed.unsynced)
         possible_ends = [_last_entry(terms) for terms in observed.before]
 
-        # A leader's snapshot replaces a log that lacks the snapshot's last entry, so such a log may be gone. The slice
-        # is empty if the log on the disk is too short.
+        # One other log is correct: a snapshot from the leader, with no entry after it. Such a snapshot replaces the log
+        # on the disk if that log lacks the snapshot's last entry. The slice is empty if the log is too short.
         has_only_snapshot = base == last_index and base >= observed.snapshot_index
         is_replaced = has_only_snapshot and observed.disk[base - 1 : base] != [last_term]
         if (last_index, last_term) not in possible_ends and not is_replaced:
@@ -146,6 +148,7 @@ class EventRules:
         # A candidate may crash when its disk holds the term, but before its event log does. So this event may be the
         # only sign that the term's election has begun.
         self.begun.add(term)
+        # `promised` is the highest term in the node's event log so far.
         if term < observed.promised:
             self._report(
                 "term-fell", f"restarted in term {term} after term {observed.promised}", time_ns, node
@@ -159,7 +162,8 @@ class EventRules:
         elif vote is not None:
             observed.votes[term] = vote  # its disk held the vote, but its event log did not yet
 
-        # The `append` events that follow add the recovered entries after the snapshot.
+        # The snapshot holds committed entries, whose terms are in `ledger`. The `append` events that follow add the
+        # recovered entries after the snapshot.
         observed.disk = self.ledger[: fields["base_index"]]
         observed.first_held = {}
         observed.disk_term = term
@@ -266,7 +270,8 @@ class EventRules:
                     self._report("entries-lost", message, time_ns, node)
 
             # Compare the entry, and the term before it, with the first sighting of the same index and term on any node.
-            # If the log in memory has changed since this event, the entry before this one is unknown.
+            # The event does not give the term before it, so that is read from the node's log in memory. If that log no
+            # longer has this entry, the term is unknown.
             previous_term = self._term_at(node, index - 1) if self._term_at(node, index) == term else None
             sighting = (digest, _UNKNOWN_TERM if previous_term is None else previous_term)
             first_digest, first_previous_term = self._entries.setdefault((index, term), sighting)

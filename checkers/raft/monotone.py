@@ -81,9 +81,9 @@ class _PersistentState:
 
         last_index = event["last_index"]
         lost_count = self._log.last_index - event["last_index"]
-        # Entries are lost only if the new log is a prefix of the old one. A log that ends in another entry may have
-        # been truncated and overwritten just before the kill, before the event was written.
-        # If events are missing, one of them may be a truncation.
+        # Report lost entries only if the recovered log is a prefix of the old one. If it ends in another entry, the
+        # node may have truncated and overwritten its log, and been killed before it wrote the events for that.
+        # Report nothing if events are missing, since one of them may be a truncation.
         if self._complete and lost_count > 0 and self._log.term(last_index) == event["last_term"]:
             message = (
                 f"{name_event(event)} restarted with a log up to index {last_index}, but entries up to index"

@@ -139,7 +139,7 @@ class _Leaders:
     def _moments(self) -> list[_Moment]:
         """Return the start, the kills that leave a majority running, and the heals, in order of time."""
         start = _Moment(_started_ns(self._history), "the start", None, is_mandatory=True)
-        # A kill is a fault that can remove the leader and that ends with a restart.
+        # A fault counts as a kill if it can remove a leader (`deposes`), and restarts its nodes when it is healed.
         kills = [
             _Moment(
                 fault.injected_ns,
@@ -150,7 +150,7 @@ class _Leaders:
             if fault.does.deposes and fault.does.restarts and self._majority_survives(fault)
         ]
 
-        # The time limit is mandatory after the last heal, provided that every fault was healed.
+        # After the last heal, the time limit always applies, provided that every fault was healed.
         healed = [(fault.healed_ns, fault) for fault in self._faults if fault.healed_ns is not None]
         final_heal_ns = None
         if len(healed) == len(self._faults):
@@ -171,7 +171,10 @@ class _Leaders:
         return 2 * len([node for node in nodes if node not in fault.nodes]) > len(nodes)
 
     def _judge(self, moment: _Moment) -> None:
-        """Check that there was a leader in time after `moment`, unless another fault came first."""
+        """Check that there was a leader in time after `moment`, unless another fault came first.
+
+        `judge` compares a span of time with a limit, and takes into account how long the host itself stalled.
+        """
         recovered_ns = self._leader_evidence.after(moment.at_ns)
         next_fault_ns = None if moment.is_mandatory else self._next_fault_ns(moment)
         if next_fault_ns is not None and (recovered_ns is None or recovered_ns > next_fault_ns):
@@ -179,7 +182,8 @@ class _Leaders:
             if judge(self._history.lag, moment.at_ns, next_fault_ns, LEADER_BOUND_NS) is Met.IN_TIME:
                 self.overtaken += 1
                 return
-            recovered_ns = None  # the bound had passed before the next fault came
+            # The limit had expired by then. Judge the wait until that fault, and ignore any leader after it.
+            recovered_ns = None
 
         # Without a leader, the wait lasted until the next fault, or else until the end of the run.
         until_ns = recovered_ns
@@ -198,6 +202,7 @@ class _Leaders:
         elif timeliness is Met.HOST_TOO_SLOW:
             self.unknown.append(f"{TOO_SLOW}: {seconds(took_ns)} without a leader after {moment.name}")
         else:
+            # No leader was seen, but the run ended before the limit expired.
             self.unknown.append(
                 f"the run ended {seconds(took_ns)} after {moment.name}, before a leader was seen"
             )
@@ -286,7 +291,8 @@ class _Followers:
         self.followed = 0
         self.slowest_ns = 0
 
-        # A node may still be catching up when a period begins, so each period counts only from when all have done so.
+        # After a fault, a node may still be catching up with older entries. So each fault-free period begins only when
+        # every node has applied the entries that any node had applied at its start.
         applied = self._applied_at()
         self._fault_free_periods = [
             (_caught_up_ns(applied, start), end) for start, end in _fault_free_periods(history)

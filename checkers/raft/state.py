@@ -36,7 +36,7 @@ def long_life() -> Iterator[tuple[str, str]]:
     yield "command", _line({"op": "worker_silence", "silent_ms": {"w": 1500}})
 
     numbers = count()
-    # (the expected value, the new one): the register is unset at first.
+    # Compare-and-sets, as (the expected value, the new value). The register is unset at first, which differs from "".
     for expected, value in (
         ("", "x"),
         (None, ""),
@@ -47,6 +47,7 @@ def long_life() -> Iterator[tuple[str, str]]:
         ("é", "y"),
     ):
         yield "command", _command(client, next(numbers), "cas", value, expected=expected)
+    # These appends make the list longer than one piece of a snapshot.
     for value in ("", "é", "é", *map(str, range(PIECE))):
         yield "command", _command(client, next(numbers), "append", value)
 

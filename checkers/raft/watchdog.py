@@ -128,13 +128,14 @@ class Watchdog:
         self.on_violation: Callable[[], None] | None = None
         self.steps = 0
         self.commits = 0
-        # `self.object` is the method that objects, that is, reports a violation.
+        # `self.object` reports a violation. Its name is the verb "to object".
         self._events = EventRules(nodes, term_at, terms, self.object, self._count_commit)
         self._nodes = self._events.nodes
         self.state = self._events.state
-        # The state at the latest snapshot, to compare the next one with.
+        # A second reference state, which lags behind at the index of the latest snapshot. `saved` moves it forward.
         self._snapshot_state = State()
-        # When the first unanswered request was made, when the latest one was, and how many clients wait.
+        # The time of the first request since the last commit or read, the time of the latest request, and the number of
+        # clients that wait for an answer. `calm` uses them to check for progress.
         self._first_request_ns: int | None = None
         self._last_request_ns = 0
         self._waiting = 0
@@ -236,7 +237,8 @@ class Watchdog:
     def tells(self, node: str, term: int, last_index: int, applied_index: int) -> str:
         """Check that a node's reported status is not ahead of its disk and its event log.
 
-        Return a description of the first difference, or "" if there is none.
+        Return "" if it is not. Otherwise return the first false claim as a clause that the caller puts into a message,
+        such as "that it is in term 3, while its disk has term 2".
         """
         observed = self._nodes[node]
         if term > observed.disk_term:
@@ -351,7 +353,8 @@ class Watchdog:
         if logged_index < index:
             message = f"applied entries up to {index}, but its event log ends at {logged_index}"
             self.object("untold", message, time_ns, node)
-        # The reference state is known only for the highest applied index. Other nodes are compared with each other.
+        # The reference state is known only for the highest applied index. A state at a lower index can only be compared
+        # with the states that other nodes had there.
         difference = self.state.difference(data) if index == self.state.index else ""
         if difference:
             self.object(
