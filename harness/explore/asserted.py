@@ -80,6 +80,7 @@ def search_races(
                 runner, planner, faults, result, progress, options, Costs(runner.cluster)
             )
             sources.append(cleanup.enter_context(closing(single_faults)))
+        # This runs the faults just added, and the last round of the races.
         TrialSearch(sources, options.seed, progress).run()
 
 

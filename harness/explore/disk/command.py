@@ -155,7 +155,7 @@ class Command:
             # `record` returns the calls since its last use, and starts a new list. This discards the test's own calls.
             disk.record()
         if crash:
-            # The earlier runs of the program in this scenario may have made the call already, and those count.
+            # `crash.nth` counts over all runs of the program in this scenario, so subtract the calls of earlier runs.
             # `crash.call` begins with the word "before", which the recorded calls lack.
             call = crash.call.partition(" ")[2]
             disk.arm(crash.points, nth=crash.nth - self._calls.count(call))
@@ -191,6 +191,7 @@ class Command:
         return True
 
     def _strike(self, crash: Crash) -> None:
+        """Inject the fault: fail the call that the disk holds, kill the program, or kill it and lose power."""
         crash.hit = True
         self._recording = False
         if crash.fault == "io-error":

@@ -193,8 +193,8 @@ class DiskExplorer:
     def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
         """Repeat a failed trial to confirm it, and return the attempt to report.
 
-        The crash state may lack one write but contain later writes. In that case, bisect the later writes to find the
-        first one that causes the failure.
+        In a crash state, some writes may have reached the disk although an earlier write has not. In that case, bisect
+        those later writes, and report the state with the fewest of them that still fails.
         """
         point = plan.point
         crash = self._crash
@@ -274,8 +274,9 @@ class DiskExplorer:
                 self.result.account.leave_out(BLIND_SPOTS, self.hide(str(path)).replace(key, "KEY"), _OUTSIDE)
 
         check = partial(self.scenario.check, app, key, finished)
-        # After a power failure, one run of a command can serve many crash states, if its unsynced writes are those from
-        # which the states were listed, and if the check can be repeated. Otherwise each state needs its own run.
+        # After a power failure, one run of a command can be checked in many crash states. For that, its unsynced writes
+        # must be the same as when the states were listed, and the check must be repeatable. Otherwise each state needs
+        # its own run.
         if not (states and crash and crash.lost_power):
             check()
         elif isinstance(app, Command) and states.fits(crash) and not self._checks_once and app.can_return():
@@ -302,7 +303,8 @@ class DiskExplorer:
                 check()
             except FAILURES:
                 trial.logs = self._logs(app)
-                # If the check now also fails in a state that it has passed, it cannot be run twice.
+                # Test the check itself: if it now also fails in a state that it has passed, it cannot be run twice.
+                # Then this failure means nothing, and each remaining state gets a run of its own.
                 app.return_to(replace(crash, state=passed_state))
                 self._checks_once = not _passes(check)
                 if self._checks_once:

@@ -22,7 +22,8 @@ class CrashStates:
     """
 
     def __init__(self, point: Point, most: int, seed: int) -> None:
-        # A trial line must reach the state that failed, also if an earlier release has drawn it.
+        # With `displace`, newer kinds of crash state may take the place of states that earlier releases tried. That is
+        # turned off when the user replays one trial, which must still reach the state that failed.
         self._displace = not os.environ.get(TRIAL_VARIABLE)
         self.left: deque[State] = deque()
         self._point = point
@@ -60,7 +61,7 @@ class CrashStates:
     def enter(self, account: Account, outcome: Outcome) -> None:
         """Record in the coverage account how many crash states were tried, and why the others were not.
 
-        outcome: that of the trial. After a confirmed failure, the untried states cannot change it, and are no gap
+        outcome: the trial's outcome. After a confirmed failure, the untried states are no gap in the coverage
         """
         point = self._point
         size = self._listed_count + self._unlisted_count

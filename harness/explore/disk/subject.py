@@ -65,8 +65,8 @@ class Crash:
                 disk.path, "crash_states", most=_DRAWN_FROM, seed=seed, displace=False
             )
             states = [State(*raw_state) for raw_state in raw_states]
-            # States with zeroed blocks are left out, and none is displaced above, so that a seed draws the same state
-            # in every release.
+            # A seed must draw the same state in every release. So the newer states with zeroed blocks are left out
+            # here, and `displace=False` keeps them from taking the place of other states.
             self.state = Random(self.torn).choice([state for state in states if not state.zeros])
         if self.keeps_names:
             # All changes to the journal, which holds the files' names, have reached the disk.

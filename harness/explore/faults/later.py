@@ -46,7 +46,7 @@ _OTHER_TEXT = (
 class LaterExchanges:
     """Compares the exchanges in trials with the exchanges in the initial runs.
 
-    first: the cluster's first run. If one of its exchanges comes again, the program is in another state, so it is new
+    first: the cluster's first run. Its exchanges count as new if they come again, since the program's state differs
     known: the other runs from which the plan was made
     timers: the calls that occur even when no scenario is running
     assumed: gets the new faults that are assumed to repeat others
@@ -84,8 +84,8 @@ class LaterExchanges:
                     math.inf if depends_on_timing else max(count[call] for count in counts)
                 )
 
-        # {(a call, its count, whether in the run after the fault): how many runs the cluster had made when a trial
-        # first had that}. `plan` makes up to that many runs without a fault, to see whether the call comes again.
+        # {(a new call, its count in the run, whether that was the run after the fault): how many runs the cluster had
+        # made by then}. `plan` makes up to that many runs without a fault, to see whether the call comes again.
         self._seen_after: dict[tuple[Call, int, bool], int] = {}
         # The new calls that came before a fault or after the recovery from it, each with its first trial.
         self._unexplained: dict[Call, Point] = {}
@@ -109,6 +109,7 @@ class LaterExchanges:
         # Look for anything unusual in the run with the fault, and in the run after it.
         for run, is_next_run in ((attempt.faulted, False), (attempt.next_run, True)):
             new_exchanges = self._new_exchanges(run)
+            # These calls may be known, but have a message with a new name, such as a reply with another outcome.
             renamed_calls = {
                 (message.source, message.target, message.label)
                 for message in run
@@ -136,7 +137,10 @@ class LaterExchanges:
         self._loop_lengths |= lengths
 
     def plan_longer_loops(self, selection: Selection, immortal: Collection[str]) -> None:
-        """Leave the further exchanges of a loop to the last round. An equal answer may hide that it ends there."""
+        """Add the faults at the longest run of each loop to the last round.
+
+        These exchanges look like repeated polls, but the loop may end at one of them although its answer is the same.
+        """
         while self._longest_loops:
             _, messages = self._longest_loops.popitem()
             points = selection.plan([messages], immortal, Account())
@@ -224,7 +228,8 @@ class LaterExchanges:
         exchanges = {message.exchange for message in run if calls_in([message]) & new_calls}
         exchanges |= self._new_exchanges(run)
         self._name_counts |= _name_counts(run)
-        # Handshakes alone get no plan, so one exchange of work is added. Its faults are in the account already.
+        # `Selection.plan` plans nothing if it gets only handshakes. So add one exchange of work. That adds no trial,
+        # since its faults are in the account already.
         first_work = next((message for message in run if not message.routine), None)
         if exchanges and first_work:
             exchanges.add(first_work.exchange)

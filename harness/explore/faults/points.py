@@ -1,8 +1,9 @@
 """Decides which fault to try at which exchange, based on runs without faults.
 
-A point is a fault together with the exchange that it is aimed at. A series is all exchanges of one name in a run, and
-`nth` is the position in it. Routine exchanges are handshakes and the like, and all others are work. A fault that is
-assumed to repeat another trial is left to the last round of the search.
+A *point* is a fault together with the exchange that it is aimed at. A *series* is all exchanges of one name in a run,
+and `nth` is the position in it. *Routine* exchanges are handshakes and the like, and all others are *work*. A *poll* is
+a request that is sent again and again; a message has `is_repeat` set if it only repeats an earlier one of its poll.
+A fault that is assumed to repeat another trial is left to the last round of the search.
 """
 
 from __future__ import annotations
@@ -190,10 +191,11 @@ class Selection:
         source, target, side, label = series.name
         faults = [fault for fault in self._faults if side in self._sides[fault]]
         for nth, fault in itertools.product(_ends_first(series.numbers, self._repeats), faults):
-            # A trial may insist only on the first occurrence, since a run may have fewer than the runs seen here.
+            # A `regular` point must be hit. Only the first occurrence can be regular, since a trial's run may have
+            # fewer occurrences than the runs seen here.
             regular = series.regular and nth == 1
-            # `distinct` makes `nth` skip repeated polls, and "changed" makes it count only new answers. The first two
-            # occurrences are always counted plainly, unless they are new answers.
+            # `distinct` says what `nth` counts. False counts every occurrence, True skips repeated polls, and "changed"
+            # counts only the polls that got a new answer. For the first two occurrences, True is replaced by False.
             distinct = series.distinct if nth > 2 or series.distinct == "changed" else False
             for moment in _moments(fault, series.messages[nth - 1]):
                 point = Point(fault, source, target, moment, nth, regular, series.first_run, distinct)
@@ -222,7 +224,7 @@ class Selection:
             return
 
         key = fault, point.label, series.name, series.first_run
-        # The statements at which this fault is already planned under this name.
+        # The statements at which this fault is already planned under this name. If empty, it is not planned yet.
         statements = draft.statements[fault, series.name]
         if series.routine:
             # A fault at a routine exchange is tried once, and its later occurrences are left to the last round. A crash
@@ -255,12 +257,12 @@ class Selection:
         """Add each pair of faults to the coverage account, and return the pairs to try.
 
         Each distinct second fault is tried once before any second fault is tried again.
-        recoveries: maps each first fault whose trial passed to the messages seen only during the recovery from it.
-            Each message comes with its occurrence number, counted from the fault
+
+        recoveries: {a first fault whose trial passed: messages of the recovery from it}. Each message comes with its
+            occurrence number, counted from the fault
         """
-        # A second fault is known by its `key`: its fault, link and label. `overall_counts` counts the pairs with
-        # each key, and that count is a pair's rank. `counts_after_first` counts them for one first fault only, which is
-        # what `repeats` limits.
+        # The `key` of a second fault is its fault, link and label. `overall_counts` counts all pairs with each key, and
+        # gives a pair its rank. `counts_after_first` counts only those with one first fault, and `repeats` limits it.
         ranks = {}
         overall_counts = Counter[tuple[str, str, str]]()
         for first, messages in recoveries.items():
@@ -351,7 +353,7 @@ class Selection:
         """
 
         def matches(pattern: re.Pattern[str], candidate: Point) -> bool:
-            # A pattern need not know the operation that a name has in parentheses.
+            # A line may name an operation in parentheses. A pattern matches the line with or without that part.
             spellings = str(candidate), re.sub(r" \([^()]*\)", "", str(candidate))
             return any(pattern.pattern in spelling or pattern.search(spelling) for spelling in spellings)
 
@@ -490,8 +492,8 @@ class _Series:
     def skipped_by(self, fault: str, *, is_endless: bool) -> Iterator[tuple[Repeat, Message]]:
         """Yield the fault, for the last round, at each repeated poll that is not among `numbers`.
 
-        is_endless: whether the poll also goes on while no scenario runs. If not, it is a loop of varying length. A run
-            that reaches the loop's highest number probably ends it there, so that occurrence gets a good rank
+        is_endless: whether the poll also goes on while no scenario runs. If not, it is a loop of varying length. The
+            last poll of the longest run probably ends that loop, so its fault is tried before the others
         """
         source, target, _, label = self.name
         # With `distinct`, `numbers` count without the repeated polls, so they cover none of the positions below.
@@ -547,8 +549,8 @@ def _series(
                 runs=occurrences,
             )
         else:
-            # The number of these exchanges depends on timing, so a higher one in the first run means nothing. That run
-            # is taken as one more ordinary run, and `pop` keeps the name out of the loop over the first run below.
+            # The number of these exchanges depends on timing, so it means nothing if the first run has more of them.
+            # The first run then counts as one more ordinary run. `pop` keeps the name out of the last loop below.
             in_first_run = first_run_by_name.pop(name, []) if is_in_every_run else []
             yield _varying_series(name, occurrences, in_first_run, routine=routine, regular=regular)
         yield from _new_answers(name, new_answers, routine=routine, of_polls=not has_fixed_count)
@@ -622,9 +624,10 @@ def _without_repeats(messages: Sequence[Message]) -> list[Message]:
 def _new_answers(
     name: Name, new_answers: Sequence[Mapping[Name, list[Message]]], *, routine: bool, of_polls: bool
 ) -> Iterator[_Series]:
-    """Yield a series whose exchanges are numbered by new answers, if any of them is worth a fault.
+    """Yield at most one series, which counts only the polls that got a new answer and the requests that follow them.
 
-    A wait loop ends after a varying number of polls, so only such a numbering can name its end.
+    A loop that waits for something ends after a varying number of polls. So a fault cannot be aimed at its end by the
+    number of polls, but it can by the number of new answers.
 
     new_answers: for each run, the messages at new answers by name
     of_polls:    whether the number of this name's exchanges varies. If so, the ordinary series skips its repeats
@@ -632,6 +635,7 @@ def _new_answers(
     runs = [run.get(name, []) for run in new_answers]
     # Only the positions that every run has can be aimed at.
     min_count = min(map(len, runs))
+    # A position is worth a fault if its reply may have written, or if the ordinary series skips it as a repeat.
     numbers = set()
     for run in runs:
         for nth, message in enumerate(run[:min_count], 1):
@@ -670,8 +674,8 @@ def _worth_trying(
     """Yield the numbers of the exchanges to try, for a name that occurs equally often in every run.
 
     If there are few, all are tried, since they may come from different lines of code. If there are many, repeated
-    exchanges are skipped. Only the last one in each series is tried, since it may come from the code after the loop.
-    So may those at a new answer.
+    exchanges are skipped, with two exceptions: the last of several repeats in a row, and those at a new answer. These
+    may come from the code after the loop.
     """
     for nth, (message, next_message) in enumerate(itertools.zip_longest(run, run[1:]), 1):
         is_amid_repeats = message.is_repeat and next_message and next_message.is_repeat

@@ -113,10 +113,10 @@ def in_rounds(
 def with_ranks(
     repeats: Sequence[Repeat], seen: Sequence[Message], timers: Collection[Name]
 ) -> Iterator[Repeat]:
-    """Yield the trials of the last round with their final ranks. Lower ranks go first.
+    """Yield the trials that seem to repeat others, each with its final rank. Lower ranks go first.
 
-    Slow trials move behind all others. At an exchange that ends a series or has a new statement, the likeliest fault
-    moves ahead, to a rank of 0 or less.
+    Slow trials move behind all others. If an exchange is the last of a series or has a new statement, its likeliest
+    fault moves ahead of all others, to a rank of 0 or less. points.py defines the initial ranks.
     """
     by_point = {repeat.point: repeat for repeat in repeats}
     promoted_exchanges = set[object]()
@@ -134,7 +134,7 @@ def with_ranks(
 
 
 class Costs:
-    """The measured times of the faults that restart a role or wait for a timeout, beside those of the others."""
+    """Measures how much longer than other faults those take that restart a role or wait for a timeout."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

@@ -88,8 +88,9 @@ class FaultSource:
         self._options = options
         self._costs = costs
         self._exchanges: Exchanges | None = None
-        # The waiting trials stand in lines: {(round, fault, link): (position, point) for each trial}. The trials of one
-        # line cost the same, so a slow line can be postponed as a whole. Positions are counted across all lines.
+        # The waiting trials are kept in queues, called lines: {(round, fault, link): (position, point) for each trial}.
+        # The trials of one line cost the same, so a slow line can be postponed as a whole. Positions are counted across
+        # all lines.
         self._lines: dict[tuple[int, str, str], deque[tuple[int, Point]]] = defaultdict(deque)
         self._line_positions = itertools.count()
         # The index of each point in the plan. The result keeps this order, whichever trial has ended first.
@@ -105,7 +106,7 @@ class FaultSource:
         self._last_round = LastRound(result, progress, options)
         # {the likeliest fault at an exchange: its round}
         self._likeliest: dict[Point, int] = {}
-        # {such a fault: the trial's outcome and the caller's next request, when it was tried after other faults}
+        # {a fault of `_likeliest`: the trial's outcome and the caller's next request}, if it ran after other faults
         self._reactions: dict[Point, tuple[Outcome, str]] = {}
 
     @property
@@ -152,7 +153,8 @@ class FaultSource:
         _, point = self._lines[line].popleft()
         if not self._lines[line]:
             del self._lines[line]
-        # Time counts for pairs only once they are planned, and from then on the lines hold nothing but pairs.
+        # Pairs of faults have a time budget. This test cannot drop a single fault: `_pairs_s` stays 0 until the pairs
+        # are planned, and from then on the lines hold only pairs.
         if self._pairs_s >= self._options.pairs_s:
             self._result.account.leave_out(PAIRS, point, f"budget_s={self._options.pairs_s:g} was used up")
             return None
@@ -215,7 +217,8 @@ class FaultSource:
                 plan = Plan(
                     replace(point, regular=False),
                     runner=self._runner.number,
-                    # A sample is timed trial by trial, so jobs get these trials only if all of them are made.
+                    # A sample of these trials has a time budget, which is checked after each trial. So parallel jobs
+                    # get them only if the user has asked for all.
                     is_for_jobs=options.assumed == "all",
                     assumption=assumption,
                 )
