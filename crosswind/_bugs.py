@@ -40,7 +40,7 @@ class InternalError(Exception):
         except OSError as write_error:
             advice = f"its traceback cannot be saved: {write_error.strerror}"
 
-        # `_hidden` masks secrets. An error without a message would leave a colon at the end.
+        # `_hidden` masks secrets. `removesuffix` drops the colon after the name of an error that has no message.
         one_line = " ".join(_hidden(f"{type(error).__name__}: {error}").split()).removesuffix(":")
         message = "".join(char if char.isprintable() else "?" for char in one_line[:_MAX_MESSAGE_CHARACTERS])
         return cls(f"internal error: {message}; {advice}")

@@ -73,7 +73,7 @@ def _issue(
 
     authority: the key and the certificate of the signing authority. Without them, the certificate is self-signed
     """
-    # openssl gets each file as an open descriptor. The last two options are left out if there is no authority.
+    # openssl gets each file as an open descriptor. Without an authority, `zip` stops before -CAkey and -CA.
     files = dict(zip(("-keyout", "-out", "-CAkey", "-CA"), (key, certificate, *authority), strict=False))
     command = [
         "openssl",

@@ -189,6 +189,8 @@ class Client:
         except Unresolved as unresolved:
             if not self._retry:
                 raise
+            # The retries have the same sequence number, so the cluster must apply the command at most once. The outcome
+            # is reported as unknown even if a retry is answered.
             retry_results = await self._ask_again(method, command, deadline_s)
             raise Unresolved("; ".join([str(unresolved), *retry_results]), self._last_asked_node) from None
         if not ask_twice:
@@ -235,11 +237,12 @@ class Client:
             try:
                 response = await self._attempt(rotation.node, method, message, deadline_s)
             except AttemptUnresolvedError as error:
-                # This node may be down, so the next request starts at another. `doubtful` builds the exception for an
-                # unknown outcome.
+                # This node may be down, so the next request starts at another one. `doubtful` returns an Unresolved.
                 self._next_node = self._pinned or rotation.after()
                 raise self.doubtful(str(error), rotation.node) from None
             except AttemptRefusedError as error:
+                # The attempt had no effect. Ask another node, unless all would refuse, the client is pinned to this
+                # node, or the time is up.
                 asked_node = rotation.node
                 if not error.permanent and not self._pinned:
                     await rotation.turn(error.leader)

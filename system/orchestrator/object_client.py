@@ -107,6 +107,7 @@ class ObjectClient:
             except AttemptUnresolvedError as error:
                 raise Unresolved(str(error), worker) from None
             except AttemptRefusedError as error:
+                # Ask the next worker, unless all would refuse, the client is pinned to this one, or the time is up.
                 if not error.permanent and not self._pinned:
                     await rotation.turn()
                     if now_s() < deadline_s:

@@ -112,6 +112,10 @@ class _RoleCheck(grpc.aio.ServerInterceptor):
     async def intercept_service(
         self, continuation: Callable[[Any], Awaitable[Any]], details: grpc.HandlerCallDetails
     ) -> Any:
+        """Return the handler of a call, wrapped so that it refuses callers whose role may not use the service.
+
+        A caller's role is the common name in its certificate.
+        """
         handler = await continuation(details)
         if handler is None:  # there is no such method
             return None

@@ -40,7 +40,7 @@ class EventFile:
     ) -> None:
         """Create the event file of this boot. Its number is one above that of the newest file in the directory.
 
-        recent_bytes: if given, only about this much of the newest events is kept, and not the files of all boots
+        recent_bytes: if given, the files of earlier boots are removed, except that the newest becomes `events.old`
         """
         self._enabled = enabled
         self._recent_bytes = recent_bytes
@@ -50,10 +50,11 @@ class EventFile:
         self._path = directory / f"events-{self.boot:04d}.jsonl"
         self._fd = _create(self._path)
         if recent_bytes is not None:
-            # Each file overwrites the one before it, so that only the previous boot's events remain.
+            # All earlier files are renamed to the same name, oldest first, so only the newest of them remains.
             for path in earlier_files:
                 path.replace(directory / LAST)
         # The fields of the `boot` event that the replica does not know.
+        # `shares_silence` tells the checkers that leaders record in the log how long each worker has been silent.
         self._boot_fields = {"pid": os.getpid(), "cluster": cluster, "shares_silence": True}
         self._now_ns = now_ns
         self._seq = 0

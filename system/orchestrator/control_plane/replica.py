@@ -118,6 +118,7 @@ class Replica:
         on_transition: Callable[[str], None] | None = None,
     ) -> None:
         self.machine = machine
+        # A source of further commands that the leader proposes by itself, such as which workers are silent.
         self.reporter: Reporter | None = None
         self.applied_index = 0
         self.applied_term = 0
@@ -130,7 +131,8 @@ class Replica:
         self._received: Snapshot | None = None
         # The data of the snapshot that is being saved for installation, and the machine with its state.
         self._prepared: tuple[bytes, StateMachine] | None = None
-        # When the last tick was applied, or proposed by this node.
+        # When the last tick was applied, or proposed by this node. A tick is a command that the leader proposes at
+        # intervals, so that the state machine can measure time.
         self._ticked_ns = now_ns
         self._disk = disk
         self._transport = transport
@@ -250,6 +252,7 @@ class Replica:
             self._note_events()
         if self._committed:
             self._apply_committed(now_ns)
+        # A snapshot from the leader waits in `_received` while the disk is still saving another one.
         if outputs.snapshot is not None:
             self._received = outputs.snapshot
         if not self._saving:
@@ -258,7 +261,7 @@ class Replica:
             self._serve_reads()
         self._give_up_lost_tenure()
 
-        # An event reaches the event log before the messages and answers that it explains leave.
+        # Write the event log first, so that it explains every message and answer that others may have received.
         self._events.flush()
         if self._held_messages:
             self._send()

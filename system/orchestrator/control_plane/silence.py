@@ -46,9 +46,9 @@ class ReplicatedRegistry(Registry):
         """
         super().__init__(replica, offline_after_s, now_s)
         self._interval_s = offline_after_s / MISSED_HEARTBEATS
-        # A leader that did nothing for this long was paused.
+        # If more time than this lies between two updates of the silences, the leader is taken to have been paused.
         self._stalled_s = replica.node.config.election_max_ns / 1e9
-        # The term in which this node counts, and each worker's silence at the time _counted_s.
+        # The term in which this node measures silences as the leader, and each worker's silence at time _counted_s.
         self._tenure: int | None = None
         self._silent_s: dict[str, float] = {}
         self._counted_s = now_s()
@@ -103,7 +103,8 @@ class ReplicatedRegistry(Registry):
         now_s = self._now_s()
 
         # The tenure is the term in which this node is an up-to-date leader, or None if it is not.
-        # Unless this node has counted in the same term before, it continues from the last applied report.
+        # A node keeps its own measurements only within one tenure. A new leader starts from the last applied report.
+        # So does a node without a tenure, at each call.
         tenure = self._replica.node.current_term if self._replica.is_current else None
         takes_over = tenure is None or tenure != self._tenure
         if takes_over:
@@ -125,6 +126,7 @@ class ReplicatedRegistry(Registry):
             old_silent_s = self._silent_s.get(name, 0.0)
             heard_s = self._heard_s.get(name)
             if heard_s is not None and (takes_over or heard_s >= self._counted_s):
+                # `old_silent_s` does not reflect this heartbeat yet, so measure from the heartbeat.
                 new_silent_s[name] = min(now_s - heard_s, max_silent_s)
             else:
                 # Without a new heartbeat the silence grows up to the limit, and it never shrinks.

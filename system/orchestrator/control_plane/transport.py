@@ -135,7 +135,7 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
                 self._deliver(message.leader_id, message)
         finally:
             writer.cancel()
-            # The leader may have opened a newer stream meanwhile, so remove only the entries of this one.
+            # The leader may have opened a newer stream meanwhile, which must stay in `_streams`.
             for peer in [peer for peer, stream in self._streams.items() if stream is answers]:
                 del self._streams[peer]
 

@@ -61,6 +61,7 @@ class Wal:
             data = path.read_bytes() if path.exists() else None
             snapshot = read_snapshot(directory, cluster=cluster, node=node)
             replayed = recover(path, data, promised_bytes, cluster, node, snapshot)
+            # At the node's first start there is no log yet, so create an empty one.
             if replayed is None:
                 self._create(path, b"")
                 replayed = replay(path, path.read_bytes(), cluster, node)
@@ -70,7 +71,8 @@ class Wal:
             cleanup.callback(lambda: os.close(self._fd))
             self._build_on(replayed)
             self._synced = cleanup.enter_context(_map_synced(directory))
-            # If the node crashed while it installed a snapshot, the log is obsolete, and is replaced below.
+            # If the node crashed while it installed a snapshot, the snapshot is newer than the log. Then `settle`
+            # returns a Rewrite record, with which the log is replaced at the end of this method.
             rewrite = settle(path, replayed.recovered, snapshot)
             self._opened = cleanup.pop_all()
 

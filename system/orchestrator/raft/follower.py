@@ -44,7 +44,7 @@ class Following(Roles):
     def on_snapshot(self, snapshot: Snapshot) -> None:
         """Handle a snapshot that has become durable, whether this node took it or a leader sent it.
 
-        Install the snapshot if this node needs it. Otherwise only remove log entries that the snapshot covers.
+        Install the snapshot if this node needs it. In any case, remove old log entries that the snapshot covers.
         """
         self.snapshot = snapshot
         is_restored = self.needs(snapshot)
@@ -53,8 +53,8 @@ class Following(Roles):
             self.commit_index = snapshot.index
             self.outputs.committed.append(Install(snapshot, self.mark))
         fields = {"index": snapshot.index, "term": snapshot.term, "digest": snapshot.digest}
-        # `mark` numbers the last WAL record. The event of a restore must wait until the restarted log is durable.
-        # Otherwise it waits for no record, which is the mark 0.
+        # A mark is the number of a WAL record, and an event is logged only once its record is durable. The event of a
+        # restore waits for the record that has restarted the log. Other snapshot events get mark 0, and do not wait.
         required_mark = self.mark if is_restored else 0
         self.outputs.events.append(Event("snapshot", fields | {"restored": is_restored}, required_mark))
 

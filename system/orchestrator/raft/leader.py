@@ -159,6 +159,7 @@ class Leading(Following):
         if not snapshot_indices:
             return index
         max_kept_entries = max(self.config.snapshot_entries, LEAST_FOR_SNAPSHOT)
+        # Compacting up to this index leaves the longest tail of the log that the limits on entries and bytes allow.
         before_longest_tail = self.log.before_tail(self.log.last_index, max_kept_entries, FOR_SNAPSHOT_BYTES)
         # Keep what the slowest of these followers needs, but no more than the longest allowed tail.
         limit_for_followers = max(min(snapshot_indices), before_longest_tail)

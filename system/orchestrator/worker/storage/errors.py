@@ -52,8 +52,8 @@ def _from_answer(action: str, response: Mapping[str, Any]) -> StoreError:
         return NoSuchObject(message)
     if status == 412:
         return PreconditionFailed(message)
-    # These may pass, and leave the outcome open: an error inside a successful or unreadable response (a status below
-    # 300), a server error, and the two codes with which a store says that it is overloaded or timed out.
+    # The following errors may be temporary, and leave the outcome unknown: an error inside a successful or unreadable
+    # response (a status below 300), a server error, and the codes for an overloaded store and for a timeout.
     if status < 300 or status >= 500 or code in ("SlowDown", "RequestTimeout"):
         return StoreUnavailable(message)
     return StoreError(message)
