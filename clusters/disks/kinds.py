@@ -33,6 +33,7 @@ def kind_of(name: bytes, *, temporary: bool = False) -> str:
     if _FAN_OUT.fullmatch(text):
         return "#"
     text = _UUID.sub("#", text)
+    # In a file of mkstemp, any run of 6 or more word characters counts as random. Elsewhere only one after "tmp" does.
     random_letters = _TEMPLATE if temporary else _TEMPORARY
     text = random_letters.sub(r"\1#", text)  # The prefix "tmp" stays, so "tmpx7Gh2k" becomes "tmp#".
     text = _TOKEN.sub(lambda token: "#" if _is_random(token[0]) else token[0], text)

@@ -85,6 +85,7 @@ class Points:
             return False
         with self._changed:
             self._call_counts[call] += 1
+            # `at` is None while the disk is not blocked. This call blocks it if it matches the armed crash point.
             if self.at is None:
                 if self._recorded is not None and len(self._recorded) < MOST_RECORDED:
                     self._recorded.append(call)

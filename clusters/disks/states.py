@@ -190,6 +190,7 @@ class Crashed:
         # The sample is {digest: indices of the states that have this digest}. States with the same digest leave the
         # same files, so only one of them needs a test.
         sample: dict[bytes, list[int]] = {}
+        # A digest replays the whole log, so its cost is estimated by the number of changes and of written sectors.
         work_per_digest = count + sum(
             len(change.sectors) for change in self.changes if isinstance(change, Write)
         )
@@ -216,7 +217,9 @@ class Crashed:
         # The states with zeros get the places that are left, but at least their fixed share.
         zeros_count = add_to_sample(zeros_order, max(most - usual_count, most // _ZEROS_SHARE))
         groups = list(sample.values())
-        if displace:  # Drop the last of the usual states, to make room for those with zeros.
+        if displace:
+            # `groups` has the usual states first, and then those with zeros. Drop the last usual ones, so that at most
+            # `most` are left. With most=10, 10 usual states and 2 with zeros, this deletes groups[8:10].
             del groups[most - zeros_count : usual_count]
 
         # Each group of equal states is represented by its simplest state, which has the lowest index.
@@ -392,7 +395,8 @@ class Crashed:
         for position, write in writes.items():
             sector_indices = tuple(range(len(write.sectors)))
             if len(sector_indices) > 1:
-                # Several tears of a short write keep the same sectors. Of those, only the first in TEARS is used.
+                # Several tears of a short write keep the same sectors. Of those, only the first in TEARS is used:
+                # TEARS is read backwards, so an earlier tear overwrites a later one in this dict.
                 tear_by_sectors = {TEARS[tear](sector_indices): tear for tear in reversed(TEARS)}
                 for tear in tear_by_sectors.values():
                     yield State(end=position + 1, journal=position + 1, tear=tear)
@@ -525,17 +529,18 @@ def _apply_write(file: _File, write: Write, state: State, position: int) -> tupl
         file.lacks_appends = True
     is_left_out = position == state.without or (file.lacks_appends and _appends(write))
     journaled = position < state.journal
-    is_kept = state.start <= position < state.end and not is_left_out
+    is_in_state = state.start <= position < state.end and not is_left_out
 
     # These effects occur even if none of the write's bytes arrive: the journal may record a new size, a missing write
     # keeps later ones from its sectors, and a new block is in place only if both the write and the journal arrive.
     if journaled:
+        # `size_follows` is the size that the journal records even without the write's bytes, or 0 if there is none.
         file.size_bytes = max(file.size_bytes, write.size_follows)
     if is_left_out:
         file.blocked_sectors.update(write.sectors)
-    if not (journaled and is_kept):
+    if not (journaled and is_in_state):
         file.unallocated_pages |= write.new_pages
-    if not is_kept:
+    if not is_in_state:
         return False, False
 
     # Find the sectors that arrive.
@@ -566,6 +571,7 @@ def _apply_write(file: _File, write: Write, state: State, position: int) -> tupl
         end_sector = (write.end + SECTOR_BYTES - 1) // SECTOR_BYTES if has_all_sectors else sectors[-1] + 1
         file.size_bytes = max(file.size_bytes, min(write.size_after, end_sector * SECTOR_BYTES))
     is_whole = has_all_sectors and file.size_bytes >= min(write.end, write.size_after)
+    # A write that changes no sector counts as applied if it is whole.
     return bool(sectors) or is_whole, is_whole
 
 

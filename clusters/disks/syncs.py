@@ -235,6 +235,7 @@ def main(directory: str, *words: str) -> None:
     os.waitpid(child, 0)
 
     listener = _install(libc)
+    # Hand the filter's descriptor to the helper, and tell the disk that syncs will be forwarded.
     if listener >= 0:
         socket.send_fds(our_socket, [b"."], [listener])
         with contextlib.suppress(OSError):

@@ -190,7 +190,8 @@ class Tree:
                 self.unsynced.synced(content)
 
         if self._strict:
-            # Only this node's own extended attributes and directory entries become durable.
+            # Only this node's own extended attributes and directory entries become durable. `_journal` holds undo
+            # steps, so a change becomes durable when its step is removed.
             if not only_data:
                 self._journal = [
                     undo for undo in self._journal if not (isinstance(undo, Xattr) and undo.node is node)
@@ -199,7 +200,8 @@ class Tree:
                 self._settle(node)
             return
 
-        # There is one journal. It is committed as a whole if this node needs anything from it.
+        # There is one journal. It is committed as a whole if this node needs anything from it. A node without content,
+        # such as a directory, always does.
         has_changed_attributes = node in self.changed and not only_data
         if content is None or needs_new_blocks or content in self._resized or has_changed_attributes:
             self.write_journal()

@@ -76,8 +76,8 @@ def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], _Rows,
     """Compare two images of a database. Raises sqlite3.Error.
 
     For each table that differs, yield (its name, the columns of its primary key, its gained or lost rows, next keys).
-    The next keys are the least and the greatest key that SQLite may have drawn for the first new row. They are None
-    unless the primary key is the rowid.
+    The next keys are (lowest, highest): the range in which the automatic key of the first new row must lie. They are
+    None unless the primary key is the rowid, which SQLite assigns by counting up.
     """
     with closing(sqlite3.connect(":memory:")) as connection:
         connection.text_factory = lambda text: text.decode(errors="backslashreplace")
@@ -95,10 +95,10 @@ def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], _Rows,
             if not changed_rows:
                 continue
             key = _primary_key(columns_by_side.get("new", columns_by_side.get("old", [])))
-            has_rowid = (
+            key_is_rowid = (
                 "new" in columns_by_side and len(key) == 1 and _is_own_rowid(connection, table, key[0])
             )
-            next_key = _next_key(connection, table, key[0], changed_rows) if has_rowid else None
+            next_key = _next_key(connection, table, key[0], changed_rows) if key_is_rowid else None
             yield table, key, changed_rows, next_key
 
 

@@ -71,7 +71,8 @@ class Tree:
         self.unreadable: dict[str, str] = {}
         self._folder_modes = FolderModes()
 
-        # Record the state at the start. The originals of all other files stay available in the lower layers.
+        # Record the state at the start. `_touched_paths` lists the upper layer, and also fills `_stamps`. Only those
+        # files are stored now, because the originals of all others stay available in the lower layers.
         paths = [path for path in self._touched_paths(thoroughly=True) if not self._is_unchanged_copy(path)]
         self._old_folders = {path for path, stamp in self._stamps.items() if stamp == _FOLDER}
         for path, stamp in self._stamps.items():
@@ -196,7 +197,8 @@ class Tree:
             if stamp != _FOLDER and self.layers.root is not None:
                 touched |= self._paths_in_other_layers(path, is_replaced_folder=stamp == _REPLACED_FOLDER)
 
-        # Bytecode does not count, because Python compiles a module when a request or a fault first imports it.
+        # A change of an SQLite journal is reported as a change of its database. Bytecode is left out, because Python
+        # compiles a module when a request or a fault first imports it.
         return {
             self._database_of(path)
             for path in touched
@@ -304,6 +306,7 @@ class Tree:
             try:
                 databases.restore(file, self._contents.read(wanted.digest))
             except sqlite3.OperationalError:
+                # This happens if a program keeps a transaction open.
                 return False
             _set_access(file, wanted)
             return True
@@ -312,7 +315,8 @@ class Tree:
             os.truncate(file, 0)
             return True
 
-        # A database that appears or disappears must not meet the journals of another one.
+        # In all other cases the file is written anew or removed. For a database, the old journals are removed first,
+        # because SQLite would apply them to the next database at this path.
         is_held_open = False
         if "sqlite" in (current_kind, wanted_kind):
             is_held_open = _is_open(file)

@@ -73,6 +73,7 @@ class Watcher:
                 watch = libc(
                     "inotify_add_watch", self._inotify_fd, os.fsencode(self._folder + folder), _EVENTS
                 )
+                # For a folder that is already watched, the kernel returns the number of the existing watch.
                 if only_new and self._folders_by_watch.get(watch) == folder:
                     continue
                 self._folders_by_watch[watch] = folder

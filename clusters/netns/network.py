@@ -156,7 +156,8 @@ class Links(ABC):
         counters: CallReports = {f"{a}->{b}": {"reset_connections": 0} for a, b in links}
         for node, name_by_peer in link_names.items():
             is_being_polled = node in self._polls.values()
-            # The shaper counts only the connections that were used after the last poll, which are surely the clients'.
+            # The shaper counts only the connections on which the clients' host sent data in the last `unpolled_s`.
+            # That is the time since the last poll ended, so these connections cannot be those of a poll.
             unpolled_s = 0 if is_being_polled else time.monotonic() - self._polled_s.get(node, 0)
             counts = await self.ask("reset", node=node, peers=list(name_by_peer), unpolled_s=unpolled_s)
             for peer, count in counts.items():

@@ -38,7 +38,7 @@ def refusal() -> str:
         return f"hosts need Linux; use a virtual machine, or Docker with `{IN_DOCKER}`"
     if client_host.is_inside():  # This process already runs in such namespaces.
         return ""
-    # Run this module as a program, which creates a host for a trial.
+    # Run this module as a program. It tries to create a host and a network (see `_main`).
     with TemporaryDirectory() as directory:
         result = subprocess.run(
             client_host.command([sys.executable, "-P", "-m", __name__, directory]),

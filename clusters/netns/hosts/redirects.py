@@ -47,8 +47,8 @@ def redirect(ports: Mapping[int, int], callers: Collection[str]) -> None:
         to_port = _to_port(port)
         is_listening = genex("socket", {"key": 0, "dreg": 1})  # This matches only if the packet has a socket.
         changes += _append_for_ipv4_tcp("ports", *to_port, is_listening, *_redirect_to(relay_port))
-        # Without this rule, a server that starts while the first packet is delayed would get that connection
-        # directly, and not through its relay.
+        # If the server is not listening, the connection goes to a closed port, and is refused. Without this rule, a
+        # server that starts while the first packet is delayed would get that connection directly, without its relay.
         changes += _append_for_ipv4_tcp("ports", *to_port, *_redirect_to(_CLOSED_PORT))
     for caller in callers:
         changes += _append_for_ipv4_tcp(
@@ -62,9 +62,11 @@ def redirect(ports: Mapping[int, int], callers: Collection[str]) -> None:
 
 
 def enclose(allowed: Collection[tuple[str, int | None]]) -> None:
-    """Refuse TCP and UDP that leave this thread's network namespace, except for DNS. Call `redirect` first.
+    """Refuse TCP and UDP that leave this thread's network namespace, except for DNS.
 
-    The calls are led to a closed port, because connection tracking would not report those that a filter rejects.
+    The packets are led to a closed port, because connection tracking would not report those that a filter rejects.
+    Call `redirect` first, because it creates the table for these rules.
+
     allowed: the addresses that stay open, each with its port, or with None for all ports
     """
     # Packets over the loopback interface and DNS queries always pass.

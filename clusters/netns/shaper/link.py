@@ -202,6 +202,7 @@ class Link:
             if headers is None or not headers.says_something:
                 packet.accept()
             elif self._begins_reply(headers) and self._is_hit_by("lose-reply", headers):
+                # The caller gets a TCP reset in place of the reply.
                 self.counts["lose-reply"]["lost_replies"] += 1
                 packet.reset(headers)
             elif request_delay_s := self._draw_request_delay(headers):

@@ -134,9 +134,8 @@ class Queues:
         """
         queue = struct.pack("!H", number)
         settings = [
-            b""
-            if queue in self._callbacks
-            else _attribute(COMMAND, "B3x", BIND),  # A queue is bound only once.
+            # A queue is bound only at its first use. Later calls only change its settings.
+            b"" if queue in self._callbacks else _attribute(COMMAND, "B3x", BIND),
             # How many bytes of each packet the kernel copies to us.
             _attribute(PARAMETERS, "!IB3x", 0xFFFF if exact else HEADER_BYTES, COPY_PACKET),
             _attribute(MAX_LENGTH, "!I", MOST_PACKETS),

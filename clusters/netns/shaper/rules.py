@@ -142,7 +142,8 @@ def commit(channel: socket.socket, changes: bytes) -> None:
 def _create_table() -> bytes:
     """Return the netlink messages that create the table and its chains.
 
-    A packet that leaves a queue continues in the next chain, so the rules that refuse packets are in that chain.
+    Each hook gets two chains. The first sends packets to the queues. The second, "refuse-…", rejects those that come
+    back with REFUSED_MARK. It must be a separate chain, because a packet that leaves a queue skips the rest of its own.
     """
     messages = change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, NLM_F_EXCL, name=TABLE, flags=TABLE_OWNER)
     marked = meta("MARK", struct.pack("I", REFUSED_MARK))

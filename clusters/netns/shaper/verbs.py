@@ -81,7 +81,7 @@ class Shaper:
             self._spared += [Spared(port, other_port), Spared(other_port, port)]
 
     async def move(self, ends: dict[str, dict[str, Any]], others: list[str]) -> None:
-        """Take over the ends' current namespaces and addresses, and install the active faults there.
+        """Store the ends' current namespaces and addresses, and install the active faults in those namespaces.
 
         others: the addresses of the containers that are not ends of any link
         """
@@ -203,6 +203,7 @@ class Shaper:
             for peer, peer_end in self._ends.items():
                 # A link is usually shaped at its receiver. It is shaped here, at the sender, if the receiver has no
                 # namespace or is reached through a published port.
+                # Each direction is (its link, its queue's number, the dict in which that queue is recorded).
                 directions = [(self._link(peer, name), self._queue_numbers[peer], incoming)]
                 if peer_end.published or not peer_end.namespace:
                     directions.append((self._link(name, peer), self._queue_numbers[peer] + 1, outgoing))
