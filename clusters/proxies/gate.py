@@ -247,9 +247,9 @@ class Gate:
             tap.go_on()
 
     async def rest(self, wait_s: float, limit_s: float) -> bool:
-        """Wait up to `wait_s` for traffic, and then until all threads and connections are idle.
+        """Wait until the system is idle: no connection has traffic, and no thread runs.
 
-        Return False if they do not become idle within `limit_s`.
+        First wait up to `wait_s` for traffic to begin. Return False if the system is not idle within `limit_s`.
         """
         if wait_s:
             await self._wait_for_traffic(wait_s)
@@ -263,6 +263,7 @@ class Gate:
             # A database's replies show when it is idle, so its threads are not watched. The exception is one with a
             # subscriber, because it may push a message after it has replied.
             unwatched = self._databases() - {tap.server for tap in self._taps.open if tap.listens}
+            # `activity` is None while a database or a thread is busy. Otherwise it changes whenever a thread has run.
             activity = self._activity(unwatched) if await self._are_databases_idle() else None
             if activity is not None:
                 # The threads are asleep. Let the event loop read what they sent before. The system is idle if that
@@ -330,7 +331,8 @@ class Gate:
         Requests that were already known to be blocked are checked last.
         """
         databases = self._databases()
-        # Only the oldest unfinished request of a connection counts, because later ones queue behind it.
+        # Only the oldest unfinished request of a connection counts, because later ones queue behind it. They also
+        # queue behind a push that is held.
         occupied_taps = set(self.pushes.held)
         unanswered = []
         for request in self._requests.values():
@@ -349,7 +351,7 @@ class Gate:
     async def _is_blocked(self, request: _Request) -> bool:
         """Ask the server whether an unanswered request is blocked, and if so, set its state to "waits".
 
-        A request that stays unanswered for too long counts as blocked too, and gets a `doubt`.
+        A request that stays unanswered for too long counts as blocked too. Its `doubt` then says that this is a guess.
         """
         tap = request.tap
         server = tap.server
@@ -360,6 +362,7 @@ class Gate:
 
         # A connection's opening is its first exchanges, which show the id under which the server knows it.
         peer_openings = [peer.opening for peer in self._taps.open if peer.server == server]
+        # Also choose how long to wait before assuming that the request is blocked, and the reason to report then.
         try:
             is_blocked = await self._servers[server].waits(request.exchange, tap.opening, peer_openings)
             timeout_s = SLOW_S
@@ -433,7 +436,10 @@ def _describe(request: _Request) -> RequestReport:
             writes = any(verb in name for verb in sql.WRITES)
         else:  # In HTTP and other protocols, everything but a GET is assumed to write.
             writes = not name.startswith("GET")
-    is_sql = exchange.protocol in ("postgres", "mysql") and not name.startswith(("COMMIT", "ROLLBACK"))
+    # A COMMIT or a ROLLBACK reads no rows and calls no function.
+    is_sql_statement = exchange.protocol in ("postgres", "mysql") and not name.startswith(
+        ("COMMIT", "ROLLBACK")
+    )
     return {
         "number": exchange.number,
         "connection": id(request.tap),
@@ -452,8 +458,8 @@ def _describe(request: _Request) -> RequestReport:
         "writes": writes,
         "harmless": exchange.harmless,
         "autocommits": _autocommits(exchange),
-        "is_compound": is_sql and _depends_on_unlocked_rows(exchange),
-        "calls_function": is_sql and _calls_function(exchange),
+        "is_compound": is_sql_statement and _depends_on_unlocked_rows(exchange),
+        "calls_function": is_sql_statement and _calls_function(exchange),
         "deadlock": is_deadlock(exchange),
         "doubt": request.doubt,
     }

@@ -171,6 +171,7 @@ class Flow:
     on_data:     called with the bytes that are read. It must call `take` with the bytes to send to the receiver
     on_fin:      called when the sender's FIN is read, before the link's delay
     counted:     whether the traffic counts as evidence of a fault's effect. False for Crosswind's own measurements
+    client:      whether the sender is the side that opened the connection
     """
 
     def __init__(

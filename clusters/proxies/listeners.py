@@ -28,7 +28,7 @@ from crosswind.clusters.proxies.socket_watch.owners import Owners
 from crosswind.clusters.proxies.socket_watch.sockets import inode_of
 from crosswind.clusters.proxies.taps import Taps
 
-# The last number of a node's public address is that of its real one and this.
+# The last number of a node's public address is that of its real address plus this offset.
 PUBLIC = 100
 # The most connections that are accepted at a time.
 BATCH = 128
@@ -104,6 +104,8 @@ class Routes(Network):
 class Doors(Routes):
     """The links between the nodes in one address block. Raises OSError if an address is already in use.
 
+    block:         the number of the block of loopback addresses that this cluster has leased
+    harmless:      the sockets whose traffic the system allows to bypass the links
     real, public:  the addresses at which each node listens, and the addresses to which other nodes connect
     members:       a function that returns {pid: node name} for all running processes
     delay_s:       the one-way delay between any two nodes
@@ -134,9 +136,11 @@ class Doors(Routes):
         # Each node has two addresses in the block: it listens on the real one, and its proxy on the public one.
         real_hosts = _hosts(block, 0, ports)
         self._public_hosts = _hosts(block, PUBLIC, ports)
+        # `real` and `public` are {node: {port's name: address}}.
         self.real = _book(real_hosts | external, ports)
         self.public = _book(self._public_hosts, ports)
         self._node_at = {host: node for node, host in (*real_hosts.items(), *self._public_hosts.items())}
+        # The ends are the sites between which there are links.
         ends = [CLIENT, *self.real] if taps else list(self.real)
         super().__init__(ends, delay_s=delay_s, stall_limit_s=stall_limit_s, seed=seed, taps=taps)
 

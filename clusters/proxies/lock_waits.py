@@ -233,8 +233,8 @@ class LockWaits:
             # The watcher parses the protocol. It sets `names` on the piece of the reply that settles its outcome.
             pieces = self._watcher.replied(data)
             has_outcome |= any(piece.names for piece in pieces)
-            # In most protocols that is the last piece. PostgreSQL still sends a ReadyForQuery after it, which is
-            # _READY_FOR_QUERY and one byte for the status.
+            # In most protocols the reply ends with that piece. In PostgreSQL it ends with a ReadyForQuery, which has
+            # six bytes: the five of _READY_FOR_QUERY, and one for the status.
             is_postgres = pieces[-1].exchange.protocol == "postgres"
             awaits_ready = is_postgres and reply[-6:-1] != _READY_FOR_QUERY
             is_complete = has_outcome and not awaits_ready

@@ -60,7 +60,9 @@ async def postgres(ask: Ask, user: bytes, password: bytes) -> bool:
 
 
 def postgres_answer(request: bytes, user: bytes, password: bytes, nonce: bytes) -> bytes | None:
-    """Return the response to a PostgreSQL authentication request, or None if the request needs no password.
+    """Return the response to a PostgreSQL authentication request.
+
+    Return None if the request only says that the login has succeeded, or names a method that is not supported here.
 
     request: the body of the server's message
     nonce:   random bytes, which must stay the same during one login
@@ -149,6 +151,7 @@ def _encrypt(message: bytes, pem: bytes) -> bytes:
 
     def masked(data: bytes, seed: bytes) -> bytes:
         """Return the data, XORed with the mask that MGF1 derives from the seed."""
+        # This derives more of the mask than needed, and `_xor` uses only as many bytes as the data has.
         mask = b"".join(hashlib.sha1(seed + counter.to_bytes(4)).digest() for counter in range(len(data)))
         return _xor(data, mask)
 

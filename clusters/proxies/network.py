@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 CUT_SEEN_WITHIN_S = 2.0
 # After the first link has held traffic back, wait this much longer for the others: two heartbeats.
 CUT_SEEN_BY_ALL_S = 0.3
-# So many round trips are measured, and the shortest counts; through links that a fault slows, one is enough.
+# The number of round trips that are measured. The shortest one counts.
 ROUND_TRIPS = 3
 
 

@@ -61,15 +61,16 @@ class Polls:
 
 
 class Changes(Polls):
-    """Takes every message for a repeat, except a poll's new answer and the next two exchanges of that poll.
+    """A stricter detector, for which every message is a repeat unless it may come from the code after a wait loop.
 
-    A wait loop ends with a new answer, so these may come from the code after the loop. A call that may write is no
-    poll, but a loop can wait with it too. Its new answer counts if the two before it were equal.
+    A wait loop ends when its poll gets a new answer. So that answer is no repeat, and neither are the next two
+    exchanges of the same poll. A loop can also wait with a call that may write, which is no poll. The new answer of
+    such a call is no repeat if the two answers before it were equal.
     """
 
     def __init__(self) -> None:
         super().__init__()
-        # {caller: {request: its last answer, and how many more requests count}}
+        # {caller: {the `content` of a poll: (that of its last reply, how many more of its exchanges are no repeats)}}
         self._answers: dict[str, dict[int, tuple[int, int]]] = defaultdict(dict)
         # {(caller, request, label of the reply): the last two answers} for the calls that may write
         self._write_answers: dict[tuple[str, int, str], list[int]] = defaultdict(list)
@@ -77,16 +78,18 @@ class Changes(Polls):
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
         """Process the next log entry, and return False if it may come from the code after a wait loop.
 
-        An entry is a request or a reply. Its "content" is a hash that is equal for equal messages, and it is
-        "harmless" if it is a poll. `counting_requests` is how many more exchanges of that poll are no repeats.
+        An entry is a request or a reply. Its "content" is a hash that is equal for equal messages. It is "harmless" if
+        it is the reply to a poll, "routine" if it is a handshake or the like, and "one_way" if it gets no reply.
         """
         answers = self._answers[entry["source"]]
         content: int = entry["content"]
+        # A request is a repeat, unless it is one of the two polls that follow a new answer.
         if entry["side"] == "request" and not entry.get("one_way"):
             self._request_contents[entry["number"]] = content
-            _, counting_requests = answers.get(content, (0, 0))
-            return counting_requests <= 0
+            _, non_repeats_left = answers.get(content, (0, 0))
+            return non_repeats_left <= 0
 
+        # This is a reply, or a message that gets none.
         request_content = self._request_contents.pop(entry["number"], content)
         if not entry["harmless"]:
             if entry["routine"]:
@@ -94,12 +97,13 @@ class Changes(Polls):
             answers.clear()  # The call may have written, so a different answer to a poll is no news.
             return not self._is_new_write_answer(entry, request_content)
 
-        last_content, counting_requests = answers.get(request_content, (content, 0))
+        # This is the reply to a poll. A poll's very first answer does not count as new.
+        last_content, non_repeats_left = answers.get(request_content, (content, 0))
         if content != last_content:
             answers[request_content] = (content, 2)  # The answer is new, so the next two exchanges count too.
             return False
-        answers[request_content] = (content, counting_requests - 1)
-        return counting_requests <= 0
+        answers[request_content] = (content, non_repeats_left - 1)
+        return non_repeats_left <= 0
 
     def _is_new_write_answer(self, entry: Mapping[str, Any], request_content: int) -> bool:
         """Record the answer to a call that may write. Tell whether it differs from two equal answers before it."""

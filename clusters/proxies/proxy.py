@@ -82,6 +82,7 @@ class Connection:
 
         # The flow from the client to the server. The one back exists once the server has accepted.
         self._forward = self._new_flow(there, client, "request")
+        # A cut of messages applies from the start. A cut of packets prevents the connection instead (see below).
         self._forward.hold = messages_only(there.cut)
         self._backward: Flow | None = None
         self._tap: Tap | None = None
@@ -232,6 +233,7 @@ class Connection:
         backward.connect(self._client, self._forward, not_before_s=handshake_end_s + self._back.delay_s)
         if self._early_reply:
             backward.take(self._early_reply)
+        # Apply the cuts that are active now.
         self.obey()
 
     # Cuts.
@@ -247,6 +249,8 @@ class Connection:
                 self._call_at(next_syn_s, self._dial)
             return
 
+        # For each direction, start to obey a new cut, or stop obeying one that has ended. A flow that a cut of packets
+        # has held is not released at once: it recovers as TCP would.
         recovering_flows = []
         for flow, opposite in ((self._forward, self._backward), (self._backward, self._forward)):
             cut = flow.link.cut

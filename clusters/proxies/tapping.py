@@ -30,8 +30,9 @@ class Tapping:
     async def lose_messages(self, links: list[list[str]], fate: Fate, share: float, wait: bool) -> Facts:
         """Start to drop the fraction `share` of the messages on these links. If `wait`, wait briefly for a loss.
 
-        fate: how a connection ends when it loses a message. With "reset" only replies are lost, and the result is
-            {"a->b": {"lost_replies": count}}. With "close" requests are lost too, and the key is "closed_connections"
+        fate: how a connection ends when it loses a message.
+            "reset": only replies are lost. The result is {"a->b": {"lost_replies": count}}
+            "close": requests are lost too. The result is {"a->b": {"closed_connections": count}}
         """
         losses = []
         for caller, server in links:

@@ -167,10 +167,11 @@ class Trap:
     def strikes(self, link: Pair, piece: Piece) -> bool:
         """Count a piece (a part of a request or reply) if it matches, and tell whether the trap fires at it."""
         piece = self.sees(piece)
-        message = piece.exchange.number, piece.side
-        if link not in self.links or not self.is_due or message in self._repeats:
+        message_key = piece.exchange.number, piece.side
+        # `_repeats` has the messages that only repeat a poll. They do not count towards `nth`.
+        if link not in self.links or not self.is_due or message_key in self._repeats:
             return False
-        if self.after and message == self.after.struck:
+        if self.after and message_key == self.after.struck:
             # The message that fired the earlier trap does not count.
             return False
         if not (self._is_at_side(piece) and piece.matches(self.at, exact=self.exact)):
@@ -452,11 +453,13 @@ class Tap:
         if self._is_hit:  # A fault has ended or silenced the connection.
             return b"", None
         is_request = side == "request"
+        # To keep a job from a worker, the proxy can withdraw the worker's blocking read: it makes the server end the
+        # read, hides the empty reply, and sends the read again later (pushes.py).
         if is_request:
-            # If the proxy has taken a blocking read back from the server, that read must go before the new request.
+            # A withdrawn read must reach the server again before the new request does.
             self.ask_again()
         elif self.is_withdrawing:
-            # This is the reply to a read that the proxy has ended. If it has no job, the caller must not see it.
+            # This is the reply to the withdrawn read. The caller sees it only if it has a job after all.
             self.is_withdrawing = False
             self.is_withdrawn = data in _NO_JOB
             if self.is_withdrawn:
@@ -489,7 +492,7 @@ class Tap:
         return None
 
     def _note_pieces(self, side: Side, pieces: list[Piece]) -> None:
-        """Take the stacks of new requests, and update what is known of the connection."""
+        """Record the call stack that sent each new request, if stacks are taken, and update the connection's state."""
         if side == "request":
             for piece in pieces:
                 self.sent_bytes += len(piece.data)
@@ -500,7 +503,7 @@ class Tap:
             if not piece.names:  # Only one piece of each message gives it its name.
                 continue
             exchange = piece.exchange
-            # This tracks requests that come from timers.
+            # Remember the requests that a node sends by itself, as from a timer.
             self._taps.unasked.see(self, piece, self._taps.open)
             if side == "request":
                 self.asked = exchange
@@ -575,8 +578,9 @@ class Tap:
             self._late_reply.deliver(gave_up=True)
 
     def _drain(self, side: Side) -> tuple[bytes, Fate | None]:
-        """Pass the waiting pieces of one side until one is held or a fault hits.
+        """Pass the waiting pieces of one side, until the gate holds one back or a fault hits one.
 
+        The gate, if there is one, releases requests in a chosen order (gate.py).
         Return (the bytes to forward, what then happens to the connection, or None if nothing does).
         """
         waiting = self._waiting[side]
@@ -589,7 +593,7 @@ class Tap:
             data, fate = self._pass(waiting.popleft())
             passed.append(data)
 
-        # A fault on the idle connection strikes when the whole reply has passed.
+        # After "close-idle" or "reset-idle" has fired, the connection ends as soon as the whole reply has passed.
         has_passed_replies = side == "reply" and not fate and not waiting
         if (
             has_passed_replies
@@ -624,8 +628,8 @@ class Tap:
     def _strike(self, trap: Trap, piece: Piece) -> tuple[bytes, Fate | None]:
         """Carry out a trap's fault on a piece. Return the bytes to forward, and what happens to the connection."""
         assert self._watcher
-        # An injected error, and a fault on the idle connection, let the piece pass. The watcher rewrites it to carry
-        # the error. The other fault is only noted here, and `_drain` applies it after the whole reply.
+        # "error-reply" and the faults in WHEN_IDLE let the piece pass. For "error-reply", the watcher rewrites the
+        # piece to carry the error. A fault in WHEN_IDLE is only noted here; `_drain` applies it after the whole reply.
         if trap.kind == "error-reply":
             self._watcher.give_error(piece)
         if trap.kind in ("error-reply", *WHEN_IDLE):

@@ -63,7 +63,9 @@ class Unasked(Generic[T]):
         if exchange.outcome == "pushed":
             self.pushed_s[node] = time.monotonic()
             return
-        if may_block(exchange):  # a worker waits for a job, or has got one
+        # A blocking read, such as BRPOP, shows that the node is a worker that waits for a job or has just got one.
+        # The requests of a worker are explained by its job, until a wait ends without a job.
+        if may_block(exchange):
             self.pushed_s.pop(node, None)
             if exchange.outcome == "ok":  # It has got a job. The outcome is None while it still waits.
                 self._has_job.add(node)

@@ -51,7 +51,7 @@ class Checks:
         self._deposed_ns = -SECOND_NS
 
     def object(self, kind: str, message: str) -> None:
-        """Report a violation."""
+        """Report a violation. The name is the verb "to object"."""
         self._watching.object(kind, message, self._now_ns, self._node.name)
 
     @property
@@ -162,20 +162,23 @@ class Checks:
         self._claims.timer_fired()
 
     def looks(self) -> None:
-        """Run the periodic checks: that the node has done its duties, and that it reports its true status."""
+        """Run the periodic checks, and report each violation with `self.object`."""
+        # Check that the node has done what it must do without being asked.
         self._duties.looks()
+
+        # Check the status that the node reports to others: first its term and its indices, then its role.
         replica = self._node.replica
         if replica is None or self._node.paused:
             return
         status = replica.status()
-        # `tells` compares these numbers with what the node really did. It describes the difference, or returns "".
-        problem = self._watching.tells(
+        # The result says how these numbers differ from what the node really did. It is "" if they agree.
+        difference = self._watching.tells(
             self._node.name, status.term, status.last_log_index, status.commit_index
         )
         leads_by_status = status.role is State.LEADER
         leads_by_event_log = self._node.led_since_ns is not None
-        if problem:
-            self.object("status-differs", f"tells others {problem}")
+        if difference:
+            self.object("status-differs", f"tells others {difference}")
         elif leads_by_status != leads_by_event_log:
             self.object(
                 "status-differs", f"tells others that it is the {status.role.value}; its event log differs"

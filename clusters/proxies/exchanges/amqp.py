@@ -113,14 +113,15 @@ class _Confirms:
         if not self.waiting:
             return None
         self.held += piece.data
-        # Add the piece's exchange if it is a refused publish.
+        # Note it if this piece answers a refused publish.
         self.answered |= self.waiting & {piece.exchange}
-        # The last piece of a message has a label. A heartbeat has none, but is routine. An empty piece only marks
-        # another publish that the same confirm answers.
+        # Keep holding until the message is complete. Its last piece has a label, except for a heartbeat, which is
+        # routine. An empty piece does not end a message: it only marks another publish that the same confirm answers.
         is_whole = piece.label or piece.exchange.routine
         if not (piece.data and is_whole):
             return b"", b""
 
+        # The message is complete, so forward all of it.
         self.waiting -= self.answered
         self.answered.clear()
         data = bytes(self.held)
@@ -247,6 +248,7 @@ class Amqp(Parser):
         name = f"{_method_name(method)} {target}".strip()
         exchange.name = name
         is_transacted = kind in ("Basic.Publish", *_SETTLES)
+        # Only methods that send, fetch, settle or delete messages are the application's work. All others are routine.
         exchange.routine = not is_transacted and kind not in _WORK
 
         if kind.startswith("Tx."):
@@ -260,7 +262,7 @@ class Amqp(Parser):
             # The method takes effect only with the commit, so the commit counts as the work.
             exchange.routine = True
             exchange.deferred = True
-            # `joined` shows four names, and needs a fifth only to know that there are more.
+            # Keep five distinct names, because `joined` shows four, and needs a fifth to know that there are more.
             channel.transaction = list(dict.fromkeys([*channel.transaction, name]))[:5]
 
         # The server answers with a confirm, with a reply to the method, or not at all.
@@ -281,8 +283,8 @@ class Amqp(Parser):
     def _note_answer(self, stream: Stream, channel: _Channel, method: Any) -> bool:
         """Pair a method from the server with the requests that it answers. Return whether there are any."""
         kind = method.name
-        # Find the answered requests. The method confirms publishes (`tags` are their numbers), closes channels, or
-        # is an ordinary reply.
+        # Find the keys in `_waiting` of the answered requests. The method either confirms publishes (`tags` are their
+        # numbers), or closes channels, or is an ordinary reply.
         tags = _confirmed_tags(channel, method) if kind in _SETTLES else []
         if tags:
             keys = list(map(channel.unconfirmed.pop, tags))
@@ -316,11 +318,12 @@ class Amqp(Parser):
             if kind == "Basic.Ack":
                 last_tag = tags[-1]
                 if any(publish.refused for publish in answered):
-                    # `_Confirms.forward` sends these confirms in place of the server's ack.
+                    # A fault has refused some of these publishes, but the server acks them all. Attach the right
+                    # confirms to the piece, so that `_Confirms.forward` sends them in place of this ack.
                     stream.cut(_each_confirm(channel, tags, answered))
                 elif last_tag > channel.returned and last_tag in channel.fanned_out:
-                    # A real server may nack a message that has reached only some of its queues, but never a
-                    # returned one. So only here may a fault turn the ack into a nack.
+                    # Let a fault turn this ack into a nack only where a real server could send one: the message goes
+                    # to several queues, of which one may fail, and it cannot have been returned to the caller.
                     answered[-1].failure = _nack(channel, tags)
             channel.fanned_out.difference_update(tags)
 

@@ -32,8 +32,8 @@ class Replace:
         if piece.exchange is not struck.exchange:
             return None
 
-        # One piece of the message carries the whole replacement, and its other pieces are dropped. For a reply, it is
-        # the first piece that has a name, which is the only one whose `names` is true.
+        # One piece of a message carries the whole replacement, and its other pieces are dropped. In a reply, that is
+        # the first piece with a label (`piece.names`). In a request, it is the piece that the fault hit.
         if piece.side == "reply" and self.reply is not None:
             to_caller = self.reply if piece.names else b""
             return to_caller, b""

@@ -67,6 +67,7 @@ class Http(Parser):
         return True if b" " in first else None
 
     def requests(self, stream: Stream) -> Parsing[None]:
+        """Read the caller's requests with h11, and name each one."""
         # The name of a request that waits for its body, and that body so far.
         pending_name = ""
         body = bytearray()
@@ -119,6 +120,8 @@ class Http(Parser):
         return name
 
     def replies(self, stream: Stream) -> Parsing[None]:
+        """Read the server's responses with h11, pair each with the oldest unanswered request, and set its outcome."""
+
         def name_reply(event: object) -> None:
             """Name the reply to a request. `method` is that request's method, which the loop below sets."""
             if not isinstance(event, h11.Response):

@@ -143,6 +143,7 @@ class Http2(Parser):
             # While a unit is being read, no injected frame may be inserted into this direction.
             self._sides_between_units.discard(stream.side)
             frame, size = yield from _read_frame(stream)
+            # `call` counts the gRPC messages of each direction. Both are None if the frame belongs to no open call.
             exchange, call = self._calls.get(frame.stream_id, (None, None))
             if exchange and frame.type in (framing.DATA, framing.HEADERS):
                 stream.answer(exchange)  # The frame belongs to the exchange of its call.
@@ -200,7 +201,8 @@ class Http2(Parser):
                 exchange.name = path
             else:
                 exchange.name = route(path) or "*"
-            # A refusal must keep the message from the server, so a message must still follow these headers.
+            # A fault may refuse the call with an error from the proxy. The headers still reach the server, so this is
+            # possible only if the call's message comes later and can be kept from the server.
             if self._may_insert("reply") and not unit.ends_stream:
                 exchange.refusal = _GatewayError("UNAVAILABLE", _UNAVAILABLE, self._gateway)
         else:
@@ -230,7 +232,8 @@ class Http2(Parser):
         if outcome and not exchange.outcome:  # This unit begins the reply.
             stream.answer(exchange)
             exchange.outcome = outcome
-            # A fault may replace the reply by a gateway's error. That also needs a cancel frame towards the server.
+            # A fault may replace the reply by a gateway's error. The proxy must then send the server a cancel, so it
+            # must be able to insert a frame into the requests.
             if frame_type == framing.HEADERS and self._may_insert("request"):
                 is_request_open = not call["request"].has_ended
                 if exchange.protocol == "grpc":
@@ -301,8 +304,8 @@ def _read_headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> 
 
 def _read_grpc_data(stream: Stream, frame: Frame, size: int, messages: _Messages) -> Parsing[None]:
     """Read a DATA frame of a gRPC call. In a streaming call, each message after the first is a separate exchange."""
-    # The first message belongs to the call's own exchange, so it counts as named even before it is complete.
-    named_messages = max(messages.complete, 1)
+    # The first message is part of the call's own exchange, and each later complete one has got an exchange already.
+    messages_with_exchange = max(messages.complete, 1)
     padding = 0
     if "PADDED" in frame.flags:
         (padding,) = yield from stream.read(1)
@@ -317,7 +320,8 @@ def _read_grpc_data(stream: Stream, frame: Frame, size: int, messages: _Messages
         size -= len(data)
     yield from stream.read(padding, keep=0)
 
-    if messages.complete > named_messages:
+    # If a further message has ended in this frame, give the frame an exchange of its own.
+    if messages.complete > messages_with_exchange:
         call = stream.exchange
         is_reply = stream.side == "reply"
         stream.exchange = Exchange(
@@ -365,7 +369,8 @@ class _Gateway:
 
     def forward(self, piece: Piece) -> tuple[bytes, bytes]:
         """Return (bytes for the receiver, bytes for the sender) of a piece that comes after the first error."""
-        # Only the last piece of a unit has the unit as its detail. Earlier pieces wait for it.
+        # Forward only whole units: a frame, or all frames of a block of headers. The last piece of a unit has the unit
+        # as its `detail`. Earlier pieces have none, and are held until it comes.
         held = self._held[piece.side]
         unit = piece.detail
         held += piece.data
@@ -384,6 +389,7 @@ class _Gateway:
             self.failed.add(pushed_stream_id)
             return b"", framing.build(_RST_STREAM, _CANCEL.to_bytes(4), stream=pushed_stream_id)
 
+        # Of a failed stream, the caller gets no further frame, and the server gets no data.
         if frame.stream_id in self.failed and (piece.side == "reply" or frame.type == framing.DATA):
             # The frame is dropped. Its data counts against the connection's window, so the sender gets that room back.
             window_update = b""

@@ -23,9 +23,11 @@ class Isolation:
 
     # The level of the open transaction, or else of the next one.
     level: str = ""
-    # The default for later transactions: now, after a rollback, and after a RESET.
+    # The default level for later transactions.
     default: str = ""
+    # The default as of the last commit, to which a rollback returns.
     committed: str = ""
+    # The default as of the login, to which a RESET returns.
     at_login: str = ""
 
     @classmethod
@@ -59,11 +61,11 @@ class Isolation:
             return replace(self, default=self.at_login)
         if command in ("BEGIN", "SET", "RESET"):
             return self._set(statement, phrase)
-        # A function or a block may set a level too, and its value is not seen.
-        is_hidden = re.search(
+        # A function or a DO block may set a level too. The value cannot be read from it, so the levels become unknown.
+        may_set_level = re.search(
             rb"(?i)\b(set_config\W+|SET\s+)(default_)?transaction_isolation", statement.text
         )
-        return replace(self, level="", default="") if is_hidden else self
+        return replace(self, level="", default="") if may_set_level else self
 
     def _set(self, statement: Statement, phrase: str) -> Isolation:
         """Return the levels after a BEGIN, SET or RESET, which may set the current level or the default."""

@@ -124,6 +124,7 @@ class Kafka(Parser):
         return -1 <= client_name_bytes <= size - _REQUEST_HEADER.size
 
     def requests(self, stream: Stream) -> Parsing[None]:
+        """Read the caller's requests, name each one, and prepare the errors that a fault may inject into it."""
         while True:
             exchange = yield from stream.begin("kafka")
             size = int.from_bytes((yield from stream.read(4)), signed=True)
@@ -149,7 +150,8 @@ class Kafka(Parser):
             )
             if reply_schema and is_within_limits:
                 if api in _REFUSALS:
-                    # The broker gets a harmless request instead, so that there is a reply to replace, in its place.
+                    # The broker must not act, but replies must stay in order. So the broker gets a request that
+                    # changes nothing, and the error replaces the reply to that request.
                     stand_in = _api_versions_request(correlation)
                     exchange.refusal = _error(*_REFUSALS[api], correlation, reply_schema, summary, stand_in)
                 waits_for_replicas = summary.numbers.get("Acks", -1) == -1
@@ -174,6 +176,7 @@ class Kafka(Parser):
         return f"{api} {joined(sorted(topics))}".strip()
 
     def replies(self, stream: Stream) -> Parsing[None]:
+        """Read the broker's replies, pair each with its request, and set the outcome."""
         while True:
             yield from stream.begin("kafka")
             if not self._in_flight:

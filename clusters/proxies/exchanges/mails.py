@@ -26,10 +26,12 @@ _PARAMETER = re.compile(r"[?&#]([^?&#=]+)=([^&#]*)")
 
 
 def row_of(recipients: Sequence[str], data: bytes) -> str:
-    """Return a mail as JSON, without its date and its MIME boundaries, which differ each time.
+    """Return a mail as a JSON object, like a table's row, so that the mails of two runs can be compared.
+
+    The date and the MIME boundaries are left out, because they differ each time. So are keys with empty values.
 
     recipients: the addresses of SMTP's envelope
-    data:       the mail's headers and body. Keys whose values are empty are left out of the result
+    data:       the mail's headers and body
     """
     mail = message_from_bytes(data)
     parts = [part for part in mail.walk() if not part.is_multipart()]
@@ -47,7 +49,7 @@ def row_of(recipients: Sequence[str], data: bytes) -> str:
 
     row: dict[str, object] = {name: value[:_MAX_CHARACTERS] for name, value in summary.items()}
     row["headers"] = {name: _header(mail, name) for name in _ADDRESS_HEADERS if name in mail}
-    # `more_text` holds what the column `text` has no room for: its end, and the versions that say something else.
+    # `more_text` has the end of the text that did not fit into `text`, and the versions that differ from the main one.
     differing_versions = [version for version in texts if version != text]
     rest = [text[_MAX_CHARACTERS:], *differing_versions]
     row["more_text"] = [_content(more.encode(errors="replace")) for more in rest if more]

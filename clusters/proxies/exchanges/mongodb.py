@@ -140,7 +140,8 @@ class MongoDB(Parser):
     def __init__(self) -> None:
         self._in_flight: InFlight[_Pending] = InFlight()
         self._is_replica_set = False
-        # An error with the version that the driver knows already does not make it wait for news of the server.
+        # The server's field "topologyVersion". An injected error repeats it, because a driver that gets the version
+        # which it already knows does not wait for a new description of the server.
         self._topology = b""
 
     @staticmethod
@@ -158,6 +159,7 @@ class MongoDB(Parser):
         return opcode in (_OP_QUERY, _OP_MSG)
 
     def requests(self, stream: Stream) -> Parsing[None]:
+        """Read the caller's commands, name each one, and prepare the errors that a fault may inject into it."""
         while True:
             exchange = yield from stream.begin("mongodb")
             request = yield from _read_message(stream)
@@ -171,10 +173,11 @@ class MongoDB(Parser):
 
             may_write = _may_write(request)
             commits = command == "commitTransaction"
-            may_fail = request.opcode == _OP_MSG  # our errors are OP_MSG, which never answers an OP_QUERY
-            exchange.refusal = self._refusal(request, transaction) if may_fail else None
+            # An injected error is an OP_MSG, which is no valid reply to an OP_QUERY.
+            may_inject_error = request.opcode == _OP_MSG
+            exchange.refusal = self._refusal(request, transaction) if may_inject_error else None
             if transaction and may_write:
-                # `_conclude` takes it back if the reply shows that nothing has changed.
+                # Count the write now. `_conclude` undoes this if the reply shows that nothing has changed.
                 transaction.writes += 1
             if transaction and commits:
                 transaction.has_ended = True
@@ -183,7 +186,9 @@ class MongoDB(Parser):
             # With the write concern w=0 or w=1, it does not wait for them.
             takes_effect_now = commits or (command in _WRITES and not transaction)
             needs_other_members = (
-                may_fail and self._is_replica_set and request.within("writeConcern", "w") not in (0, 1)
+                may_inject_error
+                and self._is_replica_set
+                and request.within("writeConcern", "w") not in (0, 1)
             )
             pending = _Pending(
                 request.number,
@@ -242,6 +247,7 @@ class MongoDB(Parser):
         return _NO_SECONDARY_OK if self._is_replica_set and needs_primary else _SHUTTING_DOWN
 
     def replies(self, stream: Stream) -> Parsing[None]:
+        """Read the server's replies, pair each with its request, and set the outcome."""
         # A server may stream several replies to one request. This is set while it has announced another one.
         streaming: tuple[Exchange, _Pending] | None = None
         while True:
@@ -281,7 +287,7 @@ class MongoDB(Parser):
 
         # `harmless` means that the exchange has changed nothing.
         if command == "commitTransaction":
-            # This is corrected below if the transaction has written.
+            # A commit changes nothing if its transaction is known and has not written. The writes are checked below.
             exchange.harmless = transaction is not None
         elif command in _WRITES or command == "getMore":
             exchange.harmless = outcome == "empty"
@@ -443,6 +449,7 @@ class _Reader:
             if kind == _BODY_SECTION:
                 yield from self.document()
             elif kind == _SEQUENCE_SECTION:  # a sequence of documents, such as those of an insert
+                # The section starts with its size, which shows how much of the message is left after it.
                 left_after_section = yield from self._read_end()
                 name = yield from self.name()
                 yield from self._read_field(name, b"", self.left_bytes - left_after_section)
@@ -457,6 +464,7 @@ class _Reader:
 
     def document(self) -> Parsing[None]:
         """Read a BSON document into the message's fields. The name of its first field is the command."""
+        # A document starts with its size, which shows how much of the message must be left after it.
         left_after_document = yield from self._read_end()
         while True:
             type_byte = yield from self.read(1)

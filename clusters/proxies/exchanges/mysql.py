@@ -165,6 +165,7 @@ class MySQL(Parser):
         return payload.startswith((_GREETING, _ERROR))
 
     def requests(self, stream: Stream) -> Parsing[None]:
+        """Read the caller's login, and then its commands."""
         exchange = yield from stream.begin("mysql")
         login = yield from _read_packet(stream)
         self._note_login(login)
@@ -209,7 +210,8 @@ class MySQL(Parser):
         if not packet:
             raise Unreadable
         command = packet[0]
-        # Only some commands have a statement's id. The others get an unknown statement here, or replace it below.
+        # Look up the prepared statement to which the command refers. A command without a statement's id, such as a
+        # query, gets a placeholder here.
         statement_id = packet[1:5]
         if statement_id == _LAST_PREPARED:
             statement = self._last_prepared
@@ -233,7 +235,7 @@ class MySQL(Parser):
             exchange.remember("request", statement.text)
             self._name(exchange, statement)
             if not self._may_drop(statement, packet):
-                # An injected error would keep the packet from the server.
+                # The server must get this packet, so offer no injected error, which would replace it.
                 exchange.refusal = None
         elif command == _PREPARE:
             statement = self._parse_statement(packet, packet[1:])
@@ -270,6 +272,7 @@ class MySQL(Parser):
         names = [statement.name for statement in statements]
         is_truncated = len(packet) >= TEXT_BYTES or len(names) > _MAX_STATEMENTS
         del names[_MAX_STATEMENTS:-1]  # Limit the list, but keep the last name, which may be a COMMIT.
+        # The names do not show all that the query does if it was cut off, or if its work looks like a routine one.
         hides_work = is_truncated or bool(_DISGUISED.search(query))
         has_run_comment = b"/*!" in text or b"/*M!" in text  # the server runs such comments
         return _Statement(
@@ -284,8 +287,8 @@ class MySQL(Parser):
     def _name(self, exchange: Exchange, statement: _Statement) -> None:
         """Name an exchange after its statements, and offer a deadlock for it if one could really happen."""
         exchange.statement = statement.without_values
-        # `work` lists the statements that are not routine, such as SET or BEGIN. If the text may hide work that no
-        # name shows, the query must not pass for routine or for a plain COMMIT, so its first statement names it.
+        # `work` lists the statements other than routine ones, such as SET or BEGIN. A query that may hide work must not
+        # pass for routine or for a plain COMMIT, so its first statement counts as the work.
         work = [name for name in statement.names if not _is_routine(name)]
         if statement.hides_work and set(work) <= {"COMMIT"}:
             work = statement.names[:1] or ["long query"]
@@ -299,8 +302,9 @@ class MySQL(Parser):
             self._is_xa = True
 
         # A deadlock is possible only if the first statement waits for row locks. So a COMMIT gets none: only a cluster
-        # such as Galera gives one there, and the protocol does not show that. A real deadlock rolls the transaction
-        # back, so the server gets a ROLLBACK in place of the query. An XA transaction would refuse that ROLLBACK.
+        # such as Galera gives one there, and the protocol does not show whether the server is part of one.
+        # A real deadlock rolls the transaction back, so the server gets a ROLLBACK in place of the query. An XA
+        # transaction would refuse that ROLLBACK, so it gets no deadlock.
         if statement.waits_for_rows and not self._is_xa and self._has_row_locks(_table(statement.names[0])):
             # With this capability, a query starts with its number of attributes (0) and of their sets (1).
             attributes = b"\0\1" if self._capabilities & _QUERY_ATTRIBUTES else b""
@@ -343,6 +347,7 @@ class MySQL(Parser):
         return statement.types == previous_types and not had_long_data
 
     def replies(self, stream: Stream) -> Parsing[None]:
+        """Read the server's messages. Each answers the oldest request in flight, or is pushed if there is none."""
         while True:
             pushed = yield from stream.begin("mysql")
             if not self._in_flight:
@@ -356,6 +361,7 @@ class MySQL(Parser):
             if command in (_QUERY, _EXECUTE):
                 # An exchange is harmless if its whole transaction has changed nothing so far.
                 exchange.harmless = not self._may_have_written
+            # If the transaction has ended, forget what was known of it.
             if not self._status & _IN_TRANSACTION:
                 self._last_statement = "nothing"
                 self._may_have_written = False
@@ -395,7 +401,8 @@ class MySQL(Parser):
             statement_id = packet[1:5]
             column_count = int.from_bytes(packet[5:7], "little")
             statement.parameters = int.from_bytes(packet[7:9], "little")
-            metadata_follows = packet[12:13] != b"\0"  # a packet without this flag is always followed by it
+            # The definitions are left out only if the packet has this optional flag, with the value 0.
+            metadata_follows = packet[12:13] != b"\0"
             store(self._prepared, statement_id, statement)
             for count in (statement.parameters, column_count):
                 if count and metadata_follows:

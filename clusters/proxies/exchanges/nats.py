@@ -49,6 +49,7 @@ class Nats(Parser):
         return starts_with(first, b"INFO {" if side == "reply" else b"CONNECT {")
 
     def requests(self, stream: Stream) -> Parsing[None]:
+        """Read the client's messages and name them. A publish with a reply subject is a request that awaits a reply."""
         while True:
             exchange = yield from stream.begin("nats")
             operation, arguments = yield from _read_control_line(stream)
@@ -93,6 +94,7 @@ class Nats(Parser):
             exchange.name = f"publish {masked(subject)}"
 
     def replies(self, stream: Stream) -> Parsing[None]:
+        """Read the server's messages. Each is the reply to a request or a PING, or else counts as pushed."""
         while True:
             pushed = yield from stream.begin("nats")
             operation, arguments = yield from _read_control_line(stream)

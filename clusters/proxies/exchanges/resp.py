@@ -145,9 +145,11 @@ class Redis(Parser):
             yield
 
     def _read_commands(self, stream: Stream) -> Parsing[None]:
-        """Name each command for ever, and offer a LOADING error for those that a loading server would refuse.
+        """Read and name the caller's commands. Offer a LOADING error for those that a loading server would refuse.
 
-        The commands between MULTI and EXEC are only queued, so the EXEC is named after them.
+        To offer an error is to attach it to the exchange, so that a fault can inject it. A chunk is what the proxy has
+        read from the socket at once. The commands between MULTI and EXEC are only queued, so the EXEC is named after
+        them.
         """
         # Between MULTI and EXEC: an exchange that collects the text of the queued commands, and their names.
         transaction: Exchange | None = None
@@ -164,11 +166,12 @@ class Redis(Parser):
             if transaction and name == "EXEC":
                 exchange.name = f"EXEC of {joined(queued) or 'nothing'}"
                 exchange.request = transaction.request
+                # To refuse an EXEC, the proxy sends the server a DISCARD in its place. The caller gets Redis's text.
                 if first_refusable_chunk == self._chunk:
-                    # The queued commands of this chunk are refused together with the EXEC. The server gets a
-                    # DISCARD in its place, and the caller gets the text that Redis has for each case.
+                    # The queued commands came in this chunk, so they are refused too, and are the "previous errors".
                     self._offer_loading_error(stream, _DISCARD, _ABORTED + b" previous errors.\r\n")
                 elif first_refusable_chunk is not None:
+                    # The server has queued commands of an earlier chunk, so it must have begun to load after those.
                     self._offer_loading_error(stream, _DISCARD, _ABORTED + b": " + _LOADING_TEXT)
                 transaction = None
             elif name in ("EXEC", "DISCARD", "RESET"):
@@ -181,7 +184,7 @@ class Redis(Parser):
                 if not _WHILE_LOADING.fullmatch(name):
                     if first_refusable_chunk is None:
                         first_refusable_chunk = self._chunk
-                    # An invalid command spoils the transaction too.
+                    # The server gets an invalid command in its place, which makes the EXEC fail as a refusal would.
                     self._offer_loading_error(stream, _INVALID)
                 stream.cut()  # this completes `exchange.request`
                 transaction.remember("request", exchange.request)
@@ -217,6 +220,7 @@ class Redis(Parser):
             loading.is_too_late = True
 
     def replies(self, stream: Stream) -> Parsing[None]:
+        """Read the server's values. Each is the reply to the oldest command in flight, or a pushed message."""
         while True:
             pushed = yield from stream.begin("redis")
             # A status or an error is never a push, so its exchange is known from its first byte.
@@ -230,6 +234,7 @@ class Redis(Parser):
                 exchange, _ = self._in_flight.popleft()
                 exchange.outcome = value.outcome
                 stream.answer(exchange)
+                # The exchange is harmless if it has changed nothing: it only reads, or it found no element to take.
                 name = exchange.name or ""
                 took_nothing = _TAKES.fullmatch(name) and not value.count
                 exchange.harmless = bool(_READS.fullmatch(name) or took_nothing)

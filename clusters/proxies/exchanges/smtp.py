@@ -81,6 +81,8 @@ class Smtp(Parser):
                     raise Unreadable("tls")
 
     def replies(self, stream: Stream) -> Parsing[None]:
+        """Read the server's replies and set their outcomes. Attach each accepted mail to its exchange."""
+        # The recipients that the server has accepted for the current mail.
         recipients: list[str] = []
         while True:
             exchange = yield from stream.begin("smtp")

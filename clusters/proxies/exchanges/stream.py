@@ -72,7 +72,8 @@ class Stream:
         """Add a piece with these bytes of an exchange.
 
         A label is the exchange's name, such as "GET -> empty". It is None until enough of the message has arrived.
-        Only a side's first piece with a label can carry the error that a fault may inject.
+        Only a side's first piece with a label can carry the error that a fault may inject. `exchange.named` lists the
+        sides that have had a label, and `exchange.begun` lists the sides whose first bytes have been passed on.
         """
         side = self.side
         label = exchange.label(self.side)

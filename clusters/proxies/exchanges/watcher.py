@@ -108,10 +108,12 @@ class Watcher:
 
         Raises Unreadable if no parser recognises the protocol.
         """
+        # `_opening` has the bytes of each side that were forwarded while no parser could tell yet.
         forwarded = self._opening[stream]
         opening = forwarded + data
         other_side_has_spoken = any(passed for other, passed in self._opening.items() if other is not stream)
-        if other_side_has_spoken:  # Its first message is complete, and no parser has recognised it.
+        # If the other side began, its first message is over, and no parser has recognised that message.
+        if other_side_has_spoken:
             raise Unreadable
 
         needs_more_bytes = False

@@ -21,10 +21,10 @@ from crosswind.clusters.proxies.socket_watch.owners import Owners
 
 # The time between two surveys.
 SURVEY_S = 0.25
-# While a link is harmed, and otherwise: the shortest pause between samples, and their largest share of a core.
+# (the shortest pause between samples, their largest share of a core), while a link has a fault and otherwise.
 CLOSELY = (0.001, 0.2)
 LOOSELY = (0.1, 0.02)
-# Nodes may use a new port for each transfer; more sentences than these tell nothing new.
+# The most messages that are kept. Nodes may use a new port for each transfer, so further ones tell nothing new.
 MOST_SENTENCES = 8
 # A setuid helper that ends sooner than this is not taken for a server.
 HIDDEN_S = 1.0
@@ -48,9 +48,10 @@ class Bypasses:
         self._unix_owners: dict[str, str] = {}  # {Unix socket's name: node}
         self._socket_owners: dict[int, str | None] = {}  # {inode: node}, since the last survey
         self._hidden_since_s: dict[tuple[int, str], float] = {}  # {(pid, node): since when}
-        # For listeners on ports that the class does not name: the ended connections from before they listened,
-        # and those listeners that a client or the node itself was seen to call.
+        # For each listener on a port that the system's class does not declare: the closed connections that the kernel
+        # listed already when the listener was first seen.
         self._ended_earlier: dict[Address, set[sockets.Inet]] = {}
+        # The listeners on such ports that a client or the node itself was seen to call.
         self._explained: set[Address] = set()
 
     def seen(self) -> list[str]:
@@ -80,9 +81,10 @@ class Bypasses:
         try:
             if survey:
                 self._survey()
-            # Listing connections takes longer than a short one lasts, so the owners are noted first.
+            # Note the owners of sockets first, because a short connection may close while the connections are listed.
             owners = self._owners.glance()  # {inode: node} for the sockets of the known processes
             has_new_sockets = not owners.items() <= self._socket_owners.items()
+            # Without a new socket there is no new connection, so the slow listing can be skipped between surveys.
             if survey or has_new_sockets:
                 self._socket_owners |= owners
                 self._sample_unix()
@@ -171,9 +173,9 @@ class Bypasses:
                 message = f"{caller} dials {node} directly at {address_text(connection.remote)}"
                 self._note_tcp(node, listener, f"{message}; {self._remedy(node, listener)}")
             elif listener in self._ended_earlier and listener not in self._explained:
-                # The port is an undeclared one, at which closed connections are later taken for bypasses. They are
-                # explained if the node itself or a client calls it. A caller that belongs to no node is a client only
-                # if its socket is still open. Otherwise it may be a node that closed before it was found.
+                # The port is undeclared, so `_check_ended_connections` would report its closed connections as bypasses.
+                # Prevent that if the caller is the node itself or a client. A caller without an owner is a client only
+                # if its socket is still open. Otherwise it may be a node that closed the socket before the search.
                 _, caller_port = connection.local
                 is_open = connection in sockets.tcp(sockets.CONNECTED, local_port=caller_port)
                 if caller or is_open:

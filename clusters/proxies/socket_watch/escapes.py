@@ -25,7 +25,7 @@ class Escapes:
 
     owners:    {address: the container that has this address}
     exits:     {container: the (address, port or None) that it may call outside}
-    refused:   is told the container and the address of each other call, which the container's rules have refused
+    refused:   if set, other calls to the outside are refused, and it is called with the container and address of each
     strangers: (node, address) for each TCP call to a server outside the Compose stack
     said:      messages that describe the other traffic that bypasses the relays, such as UDP
     """
@@ -83,6 +83,8 @@ class Escapes:
         if not has_links or len(self.said) >= MOST_SEEN:
             return
 
+        # Report the flow unless the system has declared it harmless. TCP over IPv4 to another container goes through
+        # the relays, so it needs no report. `strangers` is the ordered set of TCP calls to outside servers.
         if flow.protocol == socket.IPPROTO_UDP:
             if not self._harmless.udp(node, flow.port):
                 self._report(

@@ -70,7 +70,7 @@ class Strangers:
 
     async def _watch(self) -> None:
         """Sample the nodes' sockets until cancelled."""
-        # Listing the processes is slow, so it always keeps the slower pace.
+        # Listing the processes is slow, so it happens at the pace of LOOSELY even while sockets are sampled closely.
         min_listing_pause_s, _ = LOOSELY
         listed_s = 0.0
         while True:
@@ -105,7 +105,7 @@ class Strangers:
             remote_host, remote_port = remote
             if inode not in owners or not remote_port or remote in self._node_addresses:
                 continue
-            # Skip the connections that the node has accepted, which are those at a listener's address. A node's
+            # Skip the connections that the node has accepted: their local address is that of a listener. A node's
             # address counts too, because the listener of a server that is being killed may be gone already.
             was_accepted = (
                 local in self._node_addresses or _listener_inode(listeners, local, local) is not None
@@ -113,9 +113,10 @@ class Strangers:
             if was_accepted:
                 continue
 
+            # Find a socket of the server on this machine: its listener, or else its end of this connection. The
+            # listener is gone if a node has connected to itself to make a pipe, as Java does.
             server_inode = _listener_inode(listeners, remote, local)
             if not server_inode:
-                # A node's pipe to itself, as Java makes, has no listener any more. So look for the other end.
                 other_ends = (end.inode for end in tcp_sockets if (end.local, end.remote) == (remote, local))
                 server_inode = next(other_ends, None)
             if server_inode:
@@ -163,6 +164,8 @@ class Strangers:
         outside_listeners = [
             end.local for end in listeners if end.inode not in node_inodes and end.local not in node_addresses
         ]
+
+        # Start to follow each outside listener that a node's settings mention.
         for pid, node in self._members().items():
             settings = _settings(pid)
             for listener in outside_listeners:
@@ -170,6 +173,7 @@ class Strangers:
                     # Only the first listing is kept. Later ones are compared with it.
                     self._ended_earlier.setdefault((node, listener), _ended_at(listener))
 
+        # A closed connection that was not in the first listing counts as a call of that node.
         for (node, (host, port)), ended_earlier in self._ended_earlier.items():
             newly_ended = _ended_at((host, port)) - ended_earlier
             if newly_ended:

@@ -59,14 +59,16 @@ def _goroutine(process: Process, descriptor: int) -> tuple[int, int, int]:
     epoll_data = re.findall(rf"tfd: +{descriptor} .*data: +(\w+)", registrations)
     tagged_pointer = int(epoll_data[0], 16) if epoll_data else 0
 
-    # Releases differ in how they pack a counter into the pointer, and in the fields before the reader.
-    # So try each (address of the pollDesc, offset of its reading goroutine) until the data are consistent.
+    # The data is the address of the pollDesc, with a counter packed into its low bits. The shifts below remove that
+    # counter. Releases of Go pack it differently, or not at all, and keep the waiting goroutine at different offsets.
+    # So try each (address of the pollDesc, offset of the goroutine in it) until what is read is consistent.
     layouts = ((tagged_pointer >> 24 << 9, 32), (tagged_pointer >> 19 << 3, 32), (tagged_pointer, 24))
     for poll_desc, reader_offset in layouts:
         with contextlib.suppress(OSError):
             (goroutine,) = process.read("Q", poll_desc + reader_offset)
-            # The struct g starts with the bounds of its stack. Its saved registers point back to it, which shows that
-            # the layout is right. The frame pointer is one of two later words: the one that points into the stack.
+            # The struct g describes a goroutine. It starts with the bounds of its stack. Its saved registers include a
+            # pointer to the struct itself, which shows that the layout is right. Two later words are candidates for
+            # the frame pointer, which is the one that points into the stack.
             low, high, back_pointer, *candidates = process.read("2Q56xQ16x2Q", goroutine)
             if back_pointer != goroutine:
                 continue
@@ -122,8 +124,9 @@ class _Tables:
         read = self._process.read
         function_number = bisect_right(self._code_offsets, address - self._code) - 1
         function = self._functions + self._func_offsets[function_number]
-        # Read fields of the struct _func, and one pcdata after it. `entry` is the function's first instruction, and
-        # `unit` its compilation unit. Each table is an offset, with which `_value` looks up an instruction.
+        # The struct _func describes the function. `entry` is the offset of its first instruction, and `unit` is its
+        # compilation unit. Each of the three tables is an offset that `_value` takes. They map an instruction to its
+        # file, to its line, and to the inlined call to which it belongs.
         fields = read("2I12x4I16xI", function)
         entry, function_name, file_table, line_table, pcdata_count, unit, inline_table = fields
 
@@ -139,6 +142,7 @@ class _Tables:
         # Walk from the innermost inlined call outwards. The index -1 means the function's own code.
         call_index = self._value(inline_table, instruction) if has_inlined_calls else -1
         while call_index >= 0:
+            # The tree is the array of the function's inlined calls. Its offset is in the funcdata, after the pcdata.
             (tree,) = read("I", function + _FUNC_BYTES + 4 * (pcdata_count + _FUNCDATA_INLINE_TREE))
             call = self._function_data + tree + _INLINED_CALL_BYTES * call_index
             function_id, callee_name, call_site = read("3I", call)

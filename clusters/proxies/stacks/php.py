@@ -22,8 +22,8 @@ _UNKNOWN = "this build of PHP is not known"
 def stack(process: Process) -> Stack:
     """Return (file, line, function) for each call in the running script, the innermost first. Raises NoStack.
 
-    `process.read` takes a format of `struct` and an address. All the variables that it returns, except for the type
-    and the line, are addresses in the process.
+    `process.read` takes a format of `struct` and an address. Except for `function_type` and `line`, the values that are
+    read here are themselves addresses in the process.
     """
     frames = Stack()
     call = _current_call(process)

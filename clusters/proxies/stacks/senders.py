@@ -68,6 +68,7 @@ class Senders:
         if is_handshake or is_unwanted:
             return
         try:
+            # A sender is found by its wait for the reply. A miss is a request for which no waiting sender was found.
             sender_waits = exchange.protocol in _PROTOCOLS and not exchange.one_way
             if not sender_waits or self._misses[tap.link] >= _MAX_MISSES:
                 raise NoStack(_NOBODY_WAITS)

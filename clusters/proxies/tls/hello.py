@@ -59,7 +59,8 @@ def _first_message(data: bytes) -> bytearray | None:
     position = 0
     # Read until the message has the length that its header states. Until that header is there, the length reads as 0.
     while len(message) < _MESSAGE_HEADER_BYTES + int.from_bytes(message[1:_MESSAGE_HEADER_BYTES]):
-        # The header may be incomplete. Versions range from 3.0, which is SSL, to 3.4, which is TLS 1.3.
+        # A record's header may be incomplete, so each test accepts bytes that have not arrived yet. The major version
+        # is always 3. The minor version ranges from 0, which is SSL 3.0, to 4, which is TLS 1.3.
         header = data[position : position + _RECORD_HEADER_BYTES]
         minor_version = header[2:3]
         may_be_handshake = bytes([_HANDSHAKE, 3]).startswith(header[:2]) and minor_version <= b"\x04"

@@ -37,7 +37,15 @@ Sifted = tuple[bytes, Fate | None]
 
 
 class DecryptingTap(Tap):
-    """The tap on one connection of a decrypted link. If the caller does not start TLS, it acts as an ordinary tap."""
+    """The tap on one connection of a decrypted link. If the caller does not start TLS, it acts as an ordinary tap.
+
+    A side is a direction: "request" goes from the caller to the server, and "reply" goes back. `_ends[side]` is the
+    TLS end that receives the bytes of that direction. Its `encrypt()` without text returns the bytes that TLS itself
+    has to send, such as those of the handshake.
+
+    Each step returns (the bytes to forward, the fate). The fate is what then happens to the connection, such as
+    "reset" or "hold". It is None if nothing happens.
+    """
 
     def __init__(
         self, decryptor: Decryptor, taps: Taps, link: Pair, reset: Callable[[], None], wire: Wire
@@ -123,8 +131,10 @@ class DecryptingTap(Tap):
         try:
             server.receive(data)
         except ssl.SSLError as error:
+            # `was_asked` tells whether the server has asked for a client certificate.
             return self._fail(problems.with_server(self._link, error, was_asked=server.was_asked))
         if not server.is_ready:
+            # Send the server the next message of the handshake.
             self._encrypted_wire.send("request", server.encrypt())
             return b"", None
         # The proxy's last message to the server waits, so that the server cannot leave before the caller has answered.
@@ -141,16 +151,20 @@ class DecryptingTap(Tap):
             self._ends[side].receive(data)
         except ssl.SSLError as error:
             return self._fail(problems.with_caller(self._link, error))
+        # Send the caller the next message of the handshake.
         self._encrypted_wire.send("reply", caller.encrypt())
         if not caller.is_ready:
             return b"", None
+
         self._step = self._relay
         # With no new bytes, `_relay` passes on what the TLS end has already received.
-        passed, fate = self._relay("request", b"")
+        for_server, fate = self._relay("request", b"")
         if fate:
-            return passed, fate
-        # What the server has sent meanwhile follows. It may cause more bytes for the server.
-        self._encrypted_wire.send("request", passed)
+            return for_server, fate
+        # Send the server's bytes now and do not return them, because the replies may cause more bytes for the server,
+        # which must come later.
+        self._encrypted_wire.send("request", for_server)
+        # Relay what the server has sent meanwhile. Unlike `send`, `resume` also carries out a fate.
         self._encrypted_wire.resume("reply", *self._relay("reply", b""))
         return b"", None
 

@@ -71,7 +71,8 @@ def _sender(thread: int, descriptor: int) -> list[FrameType]:
         else _callers(waiter.gr_frame)
         for waiter in waiters
     }
-    # A thread counts only within the modules that block on a socket. Elsewhere it may just have the connection.
+    # Add the threads that are inside a package that blocks on sockets. Another thread may refer to the socket without
+    # waiting for it.
     blocking_packages = ("socket", "ssl", "redis", "psycopg")
     for ident, frame in thread_frames.items():
         if frame.f_globals.get("__name__", "").partition(".")[0] in blocking_packages:
@@ -82,7 +83,8 @@ def _sender(thread: int, descriptor: int) -> list[FrameType]:
     nearest = min((distance for distance in distances.values() if distance), default=None)
     candidates = [waiter for waiter, distance in distances.items() if distance == nearest]
 
-    # `wait_for` and `gather` run a call in a task of its own, so add the frames of the tasks that wait for it.
+    # Start with the sender's frames. `wait_for` and `gather` run a call in a task of its own, so continue with the
+    # task that waits for the sender, and so on, as long as there is exactly one such task.
     frames = []
     while len(candidates) == 1:
         child = candidates[0]
@@ -125,7 +127,11 @@ def _waits_for(task: Any, frames: list[FrameType], child: object) -> bool:
 
 
 def _distance(frames: list[FrameType], descriptor: int) -> int:
-    """Return how many frames and attributes lie between a wait and the socket, or 0 if it is not near."""
+    """Return how near the socket is to the innermost frame of a stack, or 0 if the stack does not refer to it.
+
+    The distance is 1 if the innermost frame has the socket in a variable. Each step to an outer frame adds 1, and so
+    does each attribute that must be followed, as in `self._sock`.
+    """
     # Code that sleeps or waits for a lock is not waiting for the socket, even if it has it.
     if frames and frames[0].f_code.co_name in ("sleep", "acquire"):
         return 0
