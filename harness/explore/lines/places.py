@@ -86,7 +86,7 @@ class Places:
     def with_place(self, statement: Statement) -> Statement:
         """Return a statement with the frame to show, or with the reason why there is none."""
         if frames := _user_frames(statement.stack):
-            # Show the innermost frame that is no general helper.
+            # Show the innermost frame, but skip those of helpers such as `execute(sql)`, which send what they get.
             depth = 0
             while depth + 1 < len(frames) and self._is_helper(frames[: depth + 1]):
                 depth += 1
@@ -94,7 +94,8 @@ class Places:
         if not statement.stack:
             return replace(statement, remark=statement.remark or "no stack was taken")
 
-        # The application may be installed like a library. Then its frame is the first above the drivers.
+        # No frame is in the user's project, but the application may be installed like a library. Take the innermost
+        # frame that belongs neither to the standard library nor to a database driver.
         candidates = (frame for frame in _request_frames(statement.stack) if not _STANDARD.search(frame.file))
         place = next((frame for frame in candidates if not _DRIVERS.search(frame.file)), None)
         # A framework usually sends the COMMIT by itself, so its frame would not be the application's.
@@ -114,6 +115,7 @@ class Places:
         file = file.rpartition("/crosswind-view")[2]
         # The file of an installed package is named without the folder of packages, as in "django/db/utils.py".
         installed = _INSTALLED.match(file.removeprefix(str(self._folder)))
+        # `installed.string` is the text that was matched, so this is the rest of it after the folder of packages.
         name = installed.string[installed.end() :] if installed else file
         if file.startswith(_CROSSWIND) or (not installed and _STANDARD.search(file)):
             return Frame(file, line, function, hide(code))

@@ -38,7 +38,9 @@ def locate(
     of_test: bool = False,
     within_s: float = WITHIN_S,
 ) -> None:
-    """Set the `excerpt` of each failed trial. A statement whose line is not found says why, and nothing is raised.
+    """Repeat each failed trial to find the lines of code that sent its statements, and store them in its `excerpt`.
+
+    If a line is not found, the statement's remark says why. No error is raised.
 
     running:   returns the cluster of the runners. It is ended afterwards, since its roles have hooks that take stacks
     runner_of: returns the runner that can repeat a trial

@@ -233,7 +233,8 @@ class Orders:
         if not choices:
             return
         # An order gets no branches if it releases two steps at once, since it is then only a sample, or if its last
-        # prescribed step was a polling loop that had to be cut off. Only the last round reports no gap for these.
+        # prescribed step was a polling loop that had to be cut off. Both cases are recorded as gaps in the coverage,
+        # except for an order of the last round, which has an `assumption`.
         if order.assumption:
             if AT_ONCE not in order.beginning and not choices[order.at].is_endless:
                 self._branch(order, choices)
@@ -297,7 +298,7 @@ class Orders:
         self._account.leave_out(BLIND_SPOTS, sentence, sentence)
 
     def _branch(self, order: Order, choices: Sequence[Choice]) -> None:
-        """Add the orders that leave the trial of `order` at one of the steps after its prescribed ones."""
+        """Add the orders that begin like the trial of `order`, and differ from it after its prescribed steps."""
         run = _Run(order, choices)
         # A branch after a worker's round without effect is assumed to repeat a branch of an order without that round.
         idle_from = _after_idle_round(choices)
@@ -305,7 +306,7 @@ class Orders:
         for index in range(order.at, len(choices)):
             assumption = order.assumption or (_IDLE_ROUND if index >= idle_from else "")
             self._add_variants(run, index, assumption)
-            # At the step that this order prescribes, the order that it branches from has added the other actors.
+            # The other actors at this order's prescribed step were already added, when its parent order was branched.
             if order.actor and index == order.at:
                 continue
             self._add_poll_to_its_end(run, index, assumption)
@@ -317,7 +318,7 @@ class Orders:
                 else:
                     plain_branches.append(branch)
 
-        # Only a serial order of the first round passes that round on to its likeliest branches.
+        # A branch can belong to the first round only if `order` belongs to it too, and has no switch.
         is_likely_and_serial = order.is_likely and not order.switches
         likely_numbers = _likeliest(plain_branches, choices) if is_likely_and_serial else set()
         for branch in plain_branches:
@@ -337,6 +338,7 @@ class Orders:
 
     def _add_poll_to_its_end(self, run: _Run, index: int, assumption: str) -> None:
         """Add the order in which a polling actor goes on until it gives up, where it has let another actor go."""
+        # `poll` is a tuple: the polling actor, and then what identifies its poll.
         poll = run.choices[index].poll
         if poll and poll[1:] not in self._endless_polls and _lets_others_go(run.choices, index):
             polling_actor = poll[0]
@@ -348,7 +350,7 @@ class Orders:
         """Add the orders in which a periodic worker goes before this step."""
         choice = run.choices[index]
         # `early` are the workers that could take a step, although nothing has changed for them. `resting` is a worker
-        # that has just ended a round, and could begin another. That second round is left to the last round of trials.
+        # that has just ended one pass over its work. An order in which it begins a second pass goes to the last round.
         assumptions_by_worker = dict.fromkeys(choice.early, assumption)
         if choice.resting and not assumption:
             assumptions_by_worker[choice.resting] = _SAME_ROUND
@@ -436,7 +438,8 @@ class Orders:
             elif any(step.request and step.request.facts["autocommits"] for step in (choice, other)):
                 yield order
             else:
-                # Within transactions, the orders with lock waits show most of what an overlap can. So this one waits.
+                # Both steps are within transactions. There, the orders with lock waits find most of what an overlap
+                # can find. So this order gets a high rank, and is tried late.
                 yield replace(order, rank=_RANKS[SLOW] + 1)
 
     def _new_at_once_partners(self, choices: Sequence[Choice], index: int) -> Iterator[tuple[Choice, bool]]:
@@ -451,6 +454,7 @@ class Orders:
             may_overlap = _may_overlap(choice, other, self._has_files)
             if not (may_overlap or _are_plain_writes(choice, other)):
                 continue
+            # Two equal writes of one actor, as in a loop, are told apart by `_nth_write`.
             pair = frozenset(
                 (step.actor, step.label, _nth_write(choices, step), may_overlap) for step in (choice, other)
             )
@@ -484,10 +488,11 @@ class _Run:
 
 
 def _switch_rank(run: _Run, index: int, actor: str) -> int:
-    """Return from 0 to 3 how unlikely a race is if `actor` goes before step `index`.
+    """Rank the switch that lets `actor` go before step `index`: from 0 if a race is likely, to 3 if it is unlikely.
 
-    A race is likeliest if `actor` conflicts with this step, and if the stopped actor has something at stake: `actor`
-    conflicts with its earlier steps too, or those steps have used the same data as this one.
+    Two signs make a race likely. The stronger is that the remaining steps of `actor` conflict with this step. The
+    weaker is that the stopped actor may rely on its earlier steps: they conflict with the remaining steps of `actor`,
+    or they have used the same data as this step.
     """
     step_accesses = run.accesses[index]
     earlier_accesses = run.accesses_before(index, run.choices[index].actor)
@@ -504,7 +509,10 @@ def _switch_rank(run: _Run, index: int, actor: str) -> int:
 
 
 def _after_idle_round(choices: Sequence[Choice]) -> int:
-    """Return the step before which a worker that went early has ended a whole round without effect, or the length."""
+    """Return the index of the step after the first pass without effect of a worker that went early.
+
+    If there is no such pass, return the number of steps.
+    """
     for start, first in enumerate(choices):
         if first.mark or first.actor not in first.early:
             continue
@@ -604,9 +612,9 @@ def _may_overlap(first: Choice, second: Choice, has_files: bool) -> bool:
     first_request = first.request.facts
     second_request = second.request.facts
     are_both_of_client = first_request["source"] == second_request["source"] == CLIENT
+    # No proxy sees the files, so any two such requests may use the same file.
     if has_files and (first.label == second.label or are_both_of_client):
         return True
-        # No proxy sees the files, so any two such requests may meet in one.
 
     # Two plain statements are atomic. So one of them must be compound: it both reads and writes on the same server.
     if first_request["target"] != second_request["target"]:
@@ -633,8 +641,9 @@ def _are_plain_writes(first: Choice, second: Choice) -> bool:
 def only_in_first_run(first: Sequence[Choice], later: Sequence[Choice]) -> Iterator[str]:
     """Yield the labels of the writes that the first run had more often than a later one, and that may follow a check.
 
-    Such a write sets something up on first use, and may have a race that no later run can show. The check is a read
-    of the same table, or a look into memory. The sign of the latter is that another function has skipped the write.
+    Such a write sets something up on first use, as in "if it is missing, create it", and may have a race that no later
+    run can show. The check may be a read of the same table. Or the program may check its own memory, which no proxy
+    sees. That is assumed if not every function has made the write.
     """
     first_steps = _function_requests(first)
     later_counts = Counter(choice.label for choice in _function_requests(later))

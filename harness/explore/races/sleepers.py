@@ -79,7 +79,8 @@ class Sleepers:
     def _is_timer(self, sleeper: Sleeper) -> bool:
         """Tell whether a sleeper's request comes from a slow timer that can race with the functions."""
         request = sleeper.facts
-        # On a busy machine, a quick timer is late now and then. A slow one sleeps in at least a quarter of the runs.
+        # A slow timer has no step ready in at least a quarter of the runs. A quick timer also misses a run now and
+        # then, on a busy machine, but more rarely.
         if 4 * self._sleep_counts[sleeper.actor] < self._run_count:
             return False
         if not self._conflicts(request):
@@ -95,7 +96,7 @@ class Sleepers:
         recurs = bool(request["span_s"] > PATIENCE_S)
         if sleeper.is_worker:
             return recurs or not request["awaits_work"]
-        # What a service sends in every run is the work after its answer, and no timer.
+        # The role is a service. A request that it sends in every run is work that follows its answer, and not a timer.
         return self._is_thorough and recurs and self._step_counts[_kind(request)] < self._run_count
 
     def left_out(self) -> Iterator[tuple[str, Effect]]:

@@ -71,7 +71,7 @@ _LIFTED = "after `crash` or `restart` the actors run freely, so no orders of tha
 
 
 class RaceSource:
-    """Gives the orders with at most one switch, then the faults within them, and then the other orders.
+    """Yields the orders with at most one switch, then the faults within them, and then the other orders.
 
     faults: the faults to try within the orders, if any
     ends_at_failure: if so, orders go by their number of switches, so that the one failure has the fewest.
@@ -256,10 +256,11 @@ class RaceSource:
         return symptoms_of(trial)
 
     def _repeat(self, plan: Plan) -> Attempt:
+        # `bool` accepts every run that has any steps.
         return self._run(plan) if plan.point else self._follow(plan, bool, REPLAYS)
 
     def _follow(self, plan: Plan, is_followed: Callable[[list[Choice]], bool], samples: int) -> Attempt:
-        """Run an order, and again if the run passed, but deviated from the order or had steps of a timer.
+        """Run an order. Repeat a run that passed, but left the order or was disturbed by a timer. Return the last run.
 
         is_followed: tells from the steps of a run whether it followed the order
         samples:     how often to run the order if it releases steps at the same time. Chance then decides which is
@@ -279,7 +280,7 @@ class RaceSource:
         return last_attempt
 
     def _run(self, plan: Plan) -> Attempt:
-        """Make one attempt, and add to its trial the order that it had and the background requests that it let pass."""
+        """Make one attempt. Note in its trial the actual order, and the background requests that were not ordered."""
         self._progress.doing(plan.name, is_repetition=bool(plan.repeats))
         new_attempt = attempt(self._runner, plan)
         self._spent_s += new_attempt.seconds
@@ -328,7 +329,8 @@ class RaceSource:
     def _fill_last_round(self, orders: Orders) -> None:
         """Move the orders that are assumed to repeat others to the last round."""
         for order in orders.assumed:
-            # Where the stores judge, equal actors are one action, and whichever starts first is called A.
+            # An ALIKE order only swaps two equal actors. A search that is judged by the stores does not end at a
+            # failure, and skips such an order: there, equal actors are one action, and the first to start is called A.
             if self._ends_at_failure or order.assumption != ALIKE:
                 plan = Plan(orders.fault, order.beginning, assumption=order.assumption)
                 self._assumed_orders[plan] = orders, order

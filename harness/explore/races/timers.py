@@ -62,7 +62,10 @@ class Timers:
         return any(facts["writes"] or self._touched[location] for location in shared)
 
     def may_see(self, facts: Facts) -> bool:
-        """Tell whether a request reads where a function writes. Views, joins, scans and further keys hide what."""
+        """Tell whether a request reads from a server to which a function writes.
+
+        The tables are not compared, since views, joins, scans and undeclared keys hide what a request really reads.
+        """
         written_servers = {server for (server, _), writes in self._touched.items() if writes}
         return not facts["writes"] and facts["target"] in written_servers
 

@@ -68,10 +68,11 @@ class Background:
         self._in_flight.clear()
 
     def beside(self, actions: Iterable[Sequence[Sequence[Message]]]) -> set[Statement]:
-        """Return the statements that run in the background, beside these actions and not as a part of them.
+        """Return the statements that run in the background, and are not a part of these actions.
 
-        Such a statement has come while no request was in flight. But an action may send the same text as a timer. So a
-        statement belongs to an action if it has changed something in each of its runs, or if each has it equally often.
+        A background statement is one that has come while no request was in flight. But an action may send the same text
+        as a timer. So a statement is left out if it belongs to an action: it has changed something in every run of that
+        action, or occurs equally often in every run.
 
         actions: the runs of each action, without faults
         """
@@ -84,8 +85,8 @@ class Background:
                 if all(counts[statement] == count for counts in other_counts)
             }
 
-            # Two runs of equal length often have equally many ticks of a timer, by chance. So a recurring statement is
-            # remembered as uneven once any runs of the same action, also of earlier cases, had it unequally often.
+            # A timer may fire equally often in two runs by chance. So once a recurring statement has had different
+            # counts in the runs of an action, even in an earlier case, equal counts no longer make it the action's.
             # An action is recognised by its route and by its statements that do not recur.
             route = next((message.label for message in runs[0] if message.source == CLIENT), "")
             key = route, frozenset(equally_frequent - self._recurring)

@@ -123,8 +123,8 @@ class Cluster:
     def _fault(self, point: Point, after: Block | None, wait_s: float) -> Block:
         """Return the block that arms one fault. after: the first fault of a pair, if this is the second"""
         name, arrow, outcome = point.label.rpartition(" -> ")
-        # The point has the label as it is displayed, but the proxy must match the real one, with its secrets. If this
-        # label was never seen, the request's name in it may have been, so that part alone is translated.
+        # The point's label has its secrets hidden, but the proxy must match the real label. A reply's label has the
+        # form "REQUEST -> OUTCOME". If the whole label was never seen, look up the real text of only its request.
         real_label = self.labels.get(point.label) or self.labels.get(name, name) + arrow + outcome
         return self.app.fault(
             point.fault,

@@ -1,4 +1,4 @@
-"""Tells whether a role that polls for jobs has looked since a request has left one."""
+"""Tells whether a role that polls for jobs has polled since a request created a job."""
 
 from __future__ import annotations
 
@@ -80,7 +80,8 @@ class Pollers:
         if poll := self._polls[role].get(key):
             if is_unprompted and is_request and at_s > poll.first_s + 1:
                 poll.has_recurred = True
-            # An overdue poll is awaited again once it has come twice, some time apart, since the last request.
+            # An overdue poll is awaited again if it repeats without a request in between: its previous occurrence came
+            # after the late work of the client's last request, and more than _JOB_S before this one.
             if is_request and self._quiet_from_s < poll.last_s < at_s - _JOB_S:
                 poll.is_overdue = False
             # A role may send a statement once at its start, and then only for requests. That is no poll, so a prompted
@@ -104,7 +105,8 @@ class Pollers:
         self._was_left_alone |= now_s > self._last_request_s + _FIRST_LOOK_S
         if not tables:
             return False
-        if not self._was_left_alone:  # there may be a poll that is not known yet
+        # Until the application has once been idle for _FIRST_LOOK_S, it may have a poll that is not known yet.
+        if not self._was_left_alone:
             return True
 
         for role, polls in self._relevant_polls(tables):
@@ -112,7 +114,7 @@ class Pollers:
             if not polls or has_polled_since:
                 continue
             may_still_poll = any(now_s < poll.last_s + SLOWEST_S for poll in polls)
-            # A role that may still poll keeps the answer true, and gets _JOB_S more to begin the job that it finds.
+            # While a role may still poll, return True. After its poll, it gets _JOB_S more to begin the job.
             if may_still_poll:
                 self._busy_until_s = now_s + _JOB_S
                 continue

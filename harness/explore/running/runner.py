@@ -210,7 +210,10 @@ class Runner:
         return set(calls) - set(missing)
 
     def run(self, plan: Plan) -> Attempt:
-        """Run the trial of a fault. A regular call that stops is no failure if it also stops without faults."""
+        """Run the trial of a fault.
+
+        The trial fails if a regular call stops after the fault, unless that call also stops in a run without faults.
+        """
         assert plan.point
         # A job's runner has no cluster yet. It needs one to check the roles, even for a trial that starts its own.
         if not self.runs:
@@ -221,9 +224,9 @@ class Runner:
 
         expected_calls = {call for call in self.regular if self._is_lasting.get(call, True)}
         name = plan.point.source, plan.point.target, *plan.point.message
-        # A poll that comes neither late nor when idle belongs to a loop within the scenario's run. That loop's length
-        # varies, so it may take several runs until it reaches the fault's number. Other trials of the last round, which
-        # have an assumption, get no second try.
+        # A poll that comes neither after the scenario nor while the cluster is idle belongs to a loop in the scenario.
+        # The loop's length varies, so several runs may be needed until it is long enough for the fault to hit. Other
+        # trials of the last round (those with an `assumption`) get one try, and ordinary trials get two.
         is_in_loop = plan.assumption == SAME_POLL and not (
             plan.point.first_run or name in self._late_names | self._idle_polls
         )
@@ -273,7 +276,8 @@ class Runner:
         run_again: also check the next run, which has no fault
         expected:  the calls that must recur after the fault
         tries:     how often to run the scenario at most, while the fault hits nothing
-        waits:     whether the exchange may come after the scenario has returned. If not, further tries get that time
+        waits:     whether the fault waits for its exchange after the scenario has returned. If not, that waiting time
+                   is instead the time limit for all tries together
         """
         # A `later` point is at an exchange that only some runs have. It gets many short runs, and not a long wait.
         wait_s = self.patience_s if waits and not point.later else 2 * CALM_S
@@ -503,7 +507,10 @@ class Runner:
                 self.cluster.end()
 
     def _may_go_on_after(self, trial: Trial) -> bool:
-        """Tell whether a failure repeats a confirmed one. A run without a fault then decides about the cluster."""
+        """Tell whether the cluster may be kept, since it has survived a confirmed failure with the same symptom.
+
+        If so, `_learn_survival` then checks with a run without a fault that it still works.
+        """
         is_silent = trial.point and any(fault.fault in ("hang", "late-reply") for fault in trial.point.faults)
         return not is_silent and any(map(self._is_survived.get, symptoms_of(trial)))
 
