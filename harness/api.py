@@ -107,7 +107,8 @@ def run(
         raise error.with_traceback(None) from None
 
     # A run on hosts needs network namespaces. If it uses the test's own objects, the whole test must run inside them.
-    # `move_test` then ends this test by an exception, and pytest runs it again there. There, the call just returns.
+    # `move_test` then ends this test by an exception, and pytest runs it again inside the namespaces. In that second
+    # run, `move_test` does nothing.
     if plan.network == HOSTS and any(map(_belongs_to_test, plan.references)):
         from crosswind.harness.adapters.system import misspelled
 

@@ -107,7 +107,8 @@ def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:
         if name in keywords:
             return
         similar = get_close_matches(name, keywords, n=1)
-        looks_misspelled = similar and isinstance(value, (int, float, str))  # No role has such a value.
+        # A role is a class or an object, so a keyword with a number or a string cannot name one.
+        looks_misspelled = similar and isinstance(value, (int, float, str))
         if takes_roles and not looks_misspelled:
             return
         hint = f"did you mean {similar[0]}?" if similar else f"it has: {', '.join(keywords)}"

@@ -30,8 +30,9 @@ def is_deliberate(error: BaseException) -> bool:
 def is_internal(error: BaseException) -> bool:
     """Return whether an error is certainly a bug in Crosswind.
 
-    That is so if the error is marked as internal, or if it is unexpected and its traceback passes only through
-    Crosswind and the standard library. Modules that work closely with the user's code do not count as Crosswind here.
+    An error is a bug if it, or its cause, is marked as internal. It is also a bug if its traceback passes only through
+    Crosswind and the standard library, unless it is an OSError, a MemoryError or one of Crosswind's own errors. The
+    modules that work closely with the user's code do not count as Crosswind here.
     """
     if any(isinstance(link, (InternalError, HelperFailed)) for link in (error, error.__cause__)):
         return True

@@ -67,7 +67,9 @@ def passing_sigquit_to(child_pid: int) -> Iterator[None]:
 
 
 def report(interrupted_frame: FrameType | None = None) -> str:
-    """Return the stack of each task and thread, and then the open waits, which thus stay on the screen.
+    """Return the stack of each task and thread, followed by what the process is waiting for.
+
+    The waits are those that `waiting_for` has named. They come last, so that they stay on the screen.
 
     interrupted_frame: where this thread was when the signal came
     """

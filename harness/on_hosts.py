@@ -45,6 +45,7 @@ def call(function: Callable[[], T]) -> T:
         received_from_child() as log_fd,
         output_for_child() as terminal_fd,
     ):
+        # The request has two parts. The child applies the first, because it needs those paths to unpickle the second.
         pickle.dump((sys.path, sys.argv, sys.orig_argv, module_files, FLAGS, SESSION), request)
         cloudpickle.dump(function, request)
         request.seek(0)

@@ -156,8 +156,9 @@ def _run_once(
         with internal_errors_named():
             return run_and_report(plan, runs, show, schedule, tuning)
 
-    # Objects that a test has passed may share state with the test, so they stay in its process if that can create
-    # hosts itself.
+    # A run on HOSTS needs network namespaces, which normally takes a child process. But `plan.references`, the objects
+    # that a test has passed, may share state with the test. So a run that has any stays in this process, provided that
+    # this process can create the hosts itself.
     if plan.network != HOSTS or (plan.references and has_own_host()):
         return run_in_this_process()
 
@@ -230,6 +231,7 @@ def _run_trial(trial: Trial, logs: Path, tuning: Any) -> BaseException | None:
             trial.run_on_this_host(logs)
     except KeyboardInterrupt as error:
         # A user who presses Ctrl-C a second time does not want to wait until the run is saved.
+        # `leave` is a handler that ends the process at once.
         signal.signal(signal.SIGINT, leave)
         return error
     except BaseException as error:  # The error of pytest-timeout is not a subclass of Exception.
@@ -256,8 +258,8 @@ def _raise_unless_judged(crash: BaseException, judged_run: Run, trial: Trial) ->
     if not isinstance(crash, Exception):  # For example, Ctrl-C.
         raise crash
 
-    # A violation may have caused the error, so the violation is reported and the error is not. The exception is a
-    # cluster that failed to start, because that error says more than the verdict.
+    # A violation may have caused the error, so the violation is reported and the error is not. But if the cluster
+    # failed to start, the error says more than the verdict, and is still raised.
     if judged_run.validity is Validity.NO:
         failed_to_start = isinstance(crash, ClusterError) and not judged_run.history.ops
         if not failed_to_start:
@@ -454,7 +456,8 @@ class _RunInProgress:
     def read_back(self, crash: BaseException | None) -> Run:
         """Load the saved run from its directory. Raises RecordError.
 
-        Also write the history's digest and columns, unless the follower process has already written them.
+        Also write the history's digest and columns, which are derived files that make a history faster to load. Each
+        is skipped if it has been written already, for example by the follower process.
         """
         path = self.directory.path
         follower_wrote_digest = self.follower.finish()

@@ -233,7 +233,7 @@ class Trial:
         return paced([self._system.adapt(step, cluster) for step in steps], self.plan.pace)
 
     def _turns(self, cluster: Cluster) -> Turns:
-        """Return the faults for a run that injects them one after another.
+        """Return the source of faults for a run that injects them one after another.
 
         Only one kind of fault is forced to hit the leader first. If all kinds were, a run with one fault of each
         kind would never hit all nodes.
@@ -245,6 +245,7 @@ class Trial:
             length_s = max(DRAFT_S, nemesis.min_time_s)
             return self._draw_schedule(cluster, [fault], seed, length_s, [fault] if fail_over else [])
 
+        # Find the first single fault that can begin with the leader, and that has several possible leaders to hit.
         faults = [fault for fault in self.plan.turn_words if fault != "none"]
         leader_first = ""
         for fault in faults:
@@ -256,7 +257,7 @@ class Trial:
         return Turns(faults, self.plan.seed, draft, self.plan.pace, leader_first)
 
     def _must_fail_over(self, fault: str, cluster: Cluster) -> bool:
-        """Return whether a fault must hit the leader first, which it must if several of its targets can lead.
+        """Return whether a fault's first injection must hit the leader. It must if several of its targets can lead.
 
         This is never required in the simulator. There, a seed must always give the same run, and a sweep tries
         thousands of seeds anyway.

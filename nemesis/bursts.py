@@ -51,6 +51,7 @@ def bursts(
         length_s = rng.uniform(low_s, high_s)
         min_length_s = FAILOVER_S if fail_over and not windows else 0.0
         length_s = max(length_s, min_length_s)
+        # Stop when neither this burst nor its shortest allowed form fits before the end.
         if at_s + min(length_s, shortest_s) > end_s:
             return windows
         heal_s = min(at_s + length_s, end_s)

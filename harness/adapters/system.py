@@ -222,6 +222,7 @@ class UserSystem(System[Described]):
         roles = self.layout(plan.nodes).roles
         min_nodes = max(nemesis.min_nodes for nemesis in plan.faults().values())
 
+        # A class that lists its `nodes`, or has roles (`parts`), fixes the number of nodes. Otherwise --nodes sets it.
         has_fixed_nodes = self.description.nodes is not None or self.description.parts
         if has_fixed_nodes:
             noun = "nodes" if len(roles) > 1 else "node"
@@ -252,12 +253,13 @@ class UserSystem(System[Described]):
             machines.check_plan(plan.ssh, self.description, plan.nodes)
             return SSH
 
+        # `wanted` returns the network that the options and the system's class ask for, which may still be "auto".
         with_own_code = not plan.loadable or any(map(is_own, (plan.workload, *plan.nemeses, *plan.checks)))
         network = wanted(self.description, plan.network, with_own_code=with_own_code)
         if network not in (HOSTS, AUTO):
             return network
 
-        # Use hosts if that is possible. If it is not, "auto" falls back to proxies.
+        # Use hosts unless something prevents that. In that case "auto" falls back to proxies, and "hosts" is an error.
         obstacle = refusal(self.description) or _why_not_copyable(plan)
         if obstacle and network == HOSTS:
             raise PlanError(f"--network=hosts --system={self.word}: {obstacle}")
@@ -419,6 +421,7 @@ class UserSystem(System[Described]):
         if any(map(cluster.can_lead, aimed_at(cluster, step.aim))):
             return step
         options = dict(step.options)
+        # The option "of" also says whose node a fault hits, such as the leader's.
         if "of" in options:
             options["of"] = "one"
         return replace(step, target=UNLED.get(step.target, step.target), options=options)
@@ -565,7 +568,7 @@ class _Phases:
 
 
 def _why_not_copyable(plan: Plan) -> str:
-    """Return why a plan's objects cannot be copied into the process on the clients' host; "" if they can."""
+    """Return why a plan's objects cannot be copied into the child process that runs among the hosts, or ""."""
     from crosswind.harness.on_hosts import uncopyable
 
     if has_own_host() or can_move_test():  # The objects then stay in their process.

@@ -193,6 +193,7 @@ def _run(arguments: list[str]) -> int:
             answering_sigquit(),
             nullcontext() if prints_json else secrets_hidden(),
         ):
+            # `act` is the subcommand's function. See `_parser`.
             return int(options.act(options))
     except HelperFailed:  # This kind of ClusterError is a bug in Crosswind, which `guarded` reports.
         raise
@@ -230,7 +231,8 @@ def _parse_arguments(arguments: list[str]) -> argparse.Namespace:
         after_dashes = arguments[dashes_index + 1 :]
         arguments = arguments[:dashes_index]
 
-    # argparse takes no positional name that follows a flag, so such names are left over, and are added here.
+    # argparse does not accept a positional name after a flag, as in `explore app.toml -x pay`. It returns such names
+    # as leftovers, so add them to the others here.
     options, leftovers = parser.parse_known_args(arguments)
     if unknown_flags := [argument for argument in leftovers if argument.startswith("-")]:
         parser.error(f"{unknown_flags[0]}: no such flag; see `crosswind {command_name} --help`")

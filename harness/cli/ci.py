@@ -31,7 +31,8 @@ def publishing(flags: argparse.Namespace) -> Iterator[Callable[[SearchResult], N
 
     After the block, publish that result as JUnit XML or JSON if the flags ask for it, and to GitHub if this runs there.
     """
-    # The file is emptied first: a bad path must not cost a search, and a crash must not leave an earlier result.
+    # Empty the file before the search. A bad path is then reported before any time is spent, and a crash does not
+    # leave the result of an earlier search behind.
     if flags.junit_xml and (problem := _write(flags.junit_xml, b"", "wb")):
         raise OptionError(f"--junit-xml: {problem}; name another file")
 
@@ -78,7 +79,8 @@ def _stdout_to_stderr() -> Iterator[None]:
 def _report_to_github(result: SearchResult, descriptor: int) -> str:
     """Write the annotations to a file descriptor, and append the step summary. Return the problem, or ""."""
     workspace = Path(os.environ.get("GITHUB_WORKSPACE", ".")).resolve()
-    # The secrets are hidden already. Doing that again on the escaped line could take the rest of it.
+    # Write to the descriptor directly, because sys.stdout would hide secrets again. They are hidden already, and in an
+    # escaped annotation a second pass could mask the whole rest of the line.
     with open(descriptor, "w", encoding="utf-8", closefd=False) as log:
         log.writelines(f"{annotation}\n" for annotation in as_annotations(result, workspace))
     summary = os.environ.get("GITHUB_STEP_SUMMARY")

@@ -179,6 +179,8 @@ def run(flags: argparse.Namespace) -> int:
         name: value for name, value in vars(flags).items() if name not in _HANDLED_HERE and value is not None
     }
     options["folder"] = app_file.here
+    # The search passes its result to `on_start` when it begins, and fills that result in as it goes. So the findings so
+    # far are available even if it raises.
     started_results: list[Judgement] = []
     options["on_start"] = started_results.append
     # An empty command stands for a recording in the browser, and None for no recording.

@@ -148,13 +148,16 @@ def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) ->
             "--ssh --dask: give only one of the two flags; to run several clusters at once with --ssh,"
             " name more machines"
         )
+    # `space` holds the workloads, faults and node counts that the hunt may combine.
     space = Space(options)
     if options.consistency and TRANSACTIONAL.isdisjoint(space.workloads):
         raise OptionError(
             "--consistency-model: only txn, rw-register and phantom have this option, and this hunt runs none"
         )
 
+    # Dask's workers may lack the user's files, so collect those for them. Local runs use the working directory.
     sources = collect(options) if flags.dask else Sources(str(Path.cwd()))
+
     # Unless something fixes the number of parallel runs, it adapts to the capacity of this machine. `is_shared` means
     # that all runs would use the same nodes. With --ssh, `groups` has a group of machines for each parallel run.
     has_fixed_jobs = flags.jobs or flags.dask or space.is_shared or space.groups

@@ -61,6 +61,7 @@ def _judge_run(path: Path, options: argparse.Namespace) -> int:
     started_s = time.perf_counter()
     try:
         with MEMORY.limited(options.memory) if options.memory else nullcontext():
+            # `load` reads all operations into memory. `skim` reads those of a long history only when they are needed.
             saved_run = load(path) if options.certificate else skim(path, afresh=True)
             if options.run_checks:
                 saved_run = checked_again(saved_run)
@@ -174,6 +175,7 @@ def _report_file(judged: Judged, options: argparse.Namespace) -> None:
 
     command = pasteable(shlex.join(["crosswind", *sys.argv[1:]]))
     meta = {"id": judged.path.name, "model": options.model, "command": command}
+    # `Objects` tells the page the model of the history. It has no initial state, so it is left out with --initial.
     model = LINEAR_MODELS.get(options.model) if options.initial is None else None
     _write_page(
         Run(judged.path, meta, judged.history, (judged.verdict,)),

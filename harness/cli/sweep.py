@@ -95,6 +95,7 @@ def run_sweep(options: argparse.Namespace) -> int:
         print("crosswind: --compiled has no effect any more; use --jobs for more speed", file=sys.stderr)
 
     tally = _sweep_with_progress(campaign, options)
+    # These workloads were asked for, but none of their runs could have shown a violation.
     untried_workloads = [
         name for name in dict.fromkeys(options.workload or ()) if name not in tally.workloads
     ]

@@ -81,7 +81,8 @@ def print_row(cells: Sequence[str]) -> None:
 def print_paragraph(cells: dict[str, str], *, has_faults: bool, is_installed: bool) -> None:
     """Print a system's cells at the width of the terminal. A command stays on one line, so that it can be copied.
 
-    has_faults: whether to print all details: the list of faults, and how to install a system that is installed
+    has_faults: whether to print all details. These include the list of faults, and the installation commands even if
+        the system is installed
     """
     name = cells.pop("system")
     installed_versions = cells.pop("version here")
@@ -128,7 +129,8 @@ def version(name: str) -> str:
 
     A file's version is taken from its path, or from the names of the files next to it.
     """
-    # A script may take any argument as a reason to start a server, so only programs of the PATH and binaries run.
+    # A script may start its server whatever the arguments are. So `--version` is tried only on a program that is
+    # found through the PATH, or on a binary.
     if shutil.which(name) and ("/" not in name or not _is_script(name)):
         process = subprocess.run([name, "--version"], capture_output=True, text=True, timeout=20, check=False)
         text = process.stdout + process.stderr

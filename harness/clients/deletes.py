@@ -79,6 +79,7 @@ async def _test_delete_method(workload: Deleting, client: Client, until_s: float
     unread, first, second = [await _retry(client, write, until_s) for _ in range(3)]
 
     async def expect(spare: object, *, present: bool, complaint: str, by_s: float) -> None:
+        """Read until the spare value is `present`, or absent. Raise _NoDelete if it is not by the time `by_s`."""
         while await _retry(client, partial(workload.has_spare, client, spare), by_s) != present:
             if now_s() >= by_s:
                 raise _NoDelete(complaint)
@@ -96,12 +97,14 @@ async def _test_delete_method(workload: Deleting, client: Client, until_s: float
         complaint = f"reads still found {first} afterwards"
         await expect(first, present=False, complaint=complaint, by_s=now_s() + SHOWS_WITHIN_S)
     except _NoDelete as error:
-        # If the value that was never read is gone, the method does delete, and the system has a stale cache.
+        # Reads still find `first`. But if `unread` is gone, the method does delete, and the system only has a stale
+        # cache. Otherwise, this raises the same complaint again.
         await expect(unread, present=False, complaint=str(error), by_s=now_s())
     complaint = f"called for {first}, it also deleted {second}"
     await expect(second, present=True, complaint=complaint, by_s=now_s() + SHOWS_WITHIN_S)
 
-    # The load also deletes what is not there. That may be refused, but it must not end the run.
+    # The load will also delete values that are not there, so try that: `first` is gone already. A refusal is fine,
+    # but any other error propagates, because it would end the run. This also removes `second`.
     for spare in (second, first):
         with contextlib.suppress(_NoDelete):
             await _retry(client, partial(delete, spare), now_s())

@@ -46,7 +46,8 @@ async def run_drain(
 ) -> Drained:
     """Run a drain until it has read everything.
 
-    After a failed operation the client is replaced, so the drain starts again.
+    A drain is a generator that yields operations and is sent their results. After a failed operation, the client is
+    replaced, so the drain starts again from its beginning.
 
     declines:   the errors that count as normal answers
     is_refusal: returns whether an answer is a follower's refusal. Followers are not required to serve reads

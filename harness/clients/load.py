@@ -93,7 +93,8 @@ class Load:
         self._recorder = recorder
         self._rng = Random(f"{plan.seed}/workload/{workload.name}")
 
-        # The plan's client slots are divided evenly among the workloads.
+        # A slot is a position in which one client process after another runs. The plan's slots are divided evenly
+        # among the workloads.
         slot_numbers = range(
             workload_index * plan.concurrency // workload_count,
             (workload_index + 1) * plan.concurrency // workload_count,
@@ -222,7 +223,10 @@ class Load:
         clock: Callable[[], float],
         is_refusal: Callable[[Op], bool] = lambda answer: False,
     ) -> Drained:
-        """Run one of the workload's drains with a client that is closed afterwards."""
+        """Run one of the workload's drains, and close the caller's client afterwards.
+
+        A drain repeats an operation until it has taken or read all remaining data, such as the items of a queue.
+        """
         async with caller:
             return await run_drain(
                 drain,
@@ -241,13 +245,13 @@ class Load:
         *,
         ask_twice: bool = False,
     ) -> int:
-        """Retry one operation of each kind until it succeeds, and return the number of kinds that succeeded.
+        """Get one successful operation from each function in `draws`, in order. Return how many succeeded.
 
-        Each function in `draws` generates operations of one kind.
+        Each function generates operations of one kind, and has `deadline_s` seconds. If that time runs out, the later
+        functions are not tried. The client follows the leader, or tries the workers in turn.
 
-        The functions are used in order, and each gets `deadline_s` seconds. The client follows the leader, or tries the
-        workers in turn. Each retry generates a new operation, because an uncertain write may have taken effect. If the
-        same value were written twice, a read would not show which write it saw.
+        Each retry generates a new operation, because an uncertain write may have taken effect. If the same value were
+        written twice, a read would not show which write it saw.
         """
         until_s = now_s() + deadline_s
         successes = 0
@@ -298,7 +302,8 @@ class Load:
         # With sessions, a client can be kept after an unknown outcome: a late command has no effect once a later one
         # was applied.
         keeps_client = slot.retry and not slot.role and self.clients.has_sessions
-        # A few slots "rush": they skip their pauses around each fault, so that it is likely to meet an open commit.
+        # A few slots "rush": they skip their pauses around each fault, so that the fault is likely to hit a commit that
+        # is under way.
         rushing_slots = self._slots[: max(RUSHING, self.plan.keys or 0)]
         may_rush = self.workload.name == self.plan.rushing and slot in rushing_slots
 
@@ -321,7 +326,8 @@ class Load:
                         await self._run_closing_operation(client, slot, process)
                         return
 
-                    # The next operation is due after 0.5 to 1.5 times the mean interval.
+                    # The next operation is due after 0.5 to 1.5 times the mean interval. A client that has fallen
+                    # behind makes up for at most `catch_up_s` of its delay.
                     if meter is not None:
                         mean_interval_s = self.plan.concurrency / meter.rate
                     due_s = max(due_s + (0.5 + rng.random()) * mean_interval_s, now_s() - catch_up_s)

@@ -58,12 +58,14 @@ class AroundLoad:
         )
         self._facts_by_load[load] = {}
 
-        # Under a weak consistency model, the checker cannot tell that a commit was lost. The final reads then do.
+        # Under a weak consistency model, the checker cannot tell that a commit was lost. So track the commits, and
+        # require that the final reads show them.
         consistency = self._plan.consistency or cluster.options.consistency
         if workload_name in TRANSACTIONAL and consistency and hides_losses(consistency):
             load.commits = Commits(consistency)
 
-        # The history's operation names have the load's prefix, so the run-wide list needs it too.
+        # `local` operations are those that a client may answer from its own memory, so they do not prove that a node
+        # is available. Operation names in the history have the prefix of their load, so the run-wide list needs it too.
         if local_operations := load.workload.local:
             self._facts_by_load[load]["local"] = list(local_operations)
             self._facts.setdefault("local", []).extend(load.prefix + f for f in local_operations)

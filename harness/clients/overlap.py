@@ -53,6 +53,7 @@ class _Reader:
                     return len(self._seen_answers) > answers_before
                 self._seen_answers.add(repr(answer.value))
             elif answer.error in self.load.workload.declines:
+                # A decline is a normal answer without data, such as "the queue is empty", so there is no more to read.
                 return len(self._seen_answers) > answers_before
         return False
 

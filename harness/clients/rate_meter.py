@@ -128,6 +128,7 @@ class RateMeter:
         plan = self._plan
         usage = self._fault_free_usage
         wall_s = usage.wall_s or 1
+        # Take the larger of two measures: the harness' CPU time, and the time in which it prepared operations.
         harness_busy = max(usage.harness_cpu_s / wall_s, self._harness_ns / 1e9 / self._fault_free_s)
         clients_busy = usage.clients_cpu_s / wall_s
         machine_busy = 1 - usage.idle_ticks / usage.all_ticks if usage.all_ticks else 0.0
@@ -162,7 +163,8 @@ class RateMeter:
         if busiest_process >= BUSY_PROCESS:
             return "harness" if harness_busy >= clients_busy else "client-processes"
 
-        # No process is at its limit. So ask whether slow calls explain most of the time that the clients have lost.
+        # No process is at its limit. Blame the machine if it is too busy. Otherwise blame the calls, if their slowness
+        # explains at least half of the time that the clients have lost.
         lost_ns = self._fault_free_ns - self._fault_free_operations * self._interval_ns
         slow_calls_explain_it = self._overrun_ns >= lost_ns / 2
         suffers_from_busy_machine = busiest_process >= COMPETES or not slow_calls_explain_it

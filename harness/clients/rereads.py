@@ -46,9 +46,10 @@ class Rereads:
         self._rng = Random(f"{load.plan.seed}/rereads/{workload.name}")
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Read after each start of a node, until the load is stopped."""
+        """After each restart of a node, reread keys that were written before the fault. Go on until the load stops."""
         known_starts = dict(self._cluster.starts)
         written_keys = self._workload.keys.written  # This list grows during the load.
+        # How many keys had been written at the last moment without an active fault.
         count_before_fault = len(written_keys)
         while not stop.is_set():
             starts = dict(self._cluster.starts)
@@ -67,7 +68,8 @@ class Rereads:
     async def at_pauses(self, node: str, stop: asyncio.Event) -> None:
         """While a node is paused, send it a read of the key that was most recently written through the other nodes.
 
-        A new connection would be served too late. So the client also reads once after each fault, to stay connected.
+        A connection that is opened during the pause would be served too late to catch a stale read. So the client also
+        reads once after each fault has ended, which renews its connection if the fault broke it.
         """
         load = self._load
         active_faults = in_force(self._cluster)
@@ -77,6 +79,7 @@ class Rereads:
             while not stop.is_set():
                 last_write = load.last_write
                 fault_steps = load.fault_steps
+                # While the node is paused, `write_before_pause` stays as it is, and `last_write` may move on.
                 if active_faults.silenced.get(node) != "paused":
                     write_before_pause = last_write
 

@@ -101,9 +101,9 @@ class RollCall:
         async def read(caller: Caller, share: Sequence[tuple[str, Value]]) -> None:
             invocations.extend(await self._read_all(caller, share, repeat_until_s, clock))
 
-        # The first round uses clients that may turn to any node: each read needs an answer, even if all nodes refuse
-        # some. Reads by the load's callers count towards coverage, and those by the roll call's callers do not. Very
-        # many reads use the latter, because they must not make up for a load in which nothing succeeded.
+        # The first round uses clients that may turn to any node, so that each read gets an answer even if some nodes
+        # refuse it. These reads normally count towards the run's coverage, like the load's operations. But very many
+        # reads could hide a load in which nothing succeeded. They therefore use `self.caller`, which does not count.
         new_caller = self.caller if len(reads) > FEW_KEYS else self._load.caller
         await self._load.together(
             read(new_caller(final=True), share) for share in self._divide_reads(reads, 1)
@@ -139,6 +139,7 @@ class RollCall:
         results: list[Drained] = []
 
         async def run(node: str | None, drains: Sequence[Drain]) -> None:
+            # A read that does not succeed is a normal refusal if healthy followers answered in the same way.
             refusals = self._healthy_manners("read", node) if node else set()
             for drain in drains:
                 drained = await self._load.drain(
@@ -225,7 +226,8 @@ class RollCall:
     def _healthy_manners(self, probe: str, node: str) -> set[Manner]:
         """Return the kinds of answer that count as healthy for this node.
 
-        Silence counts as a follower's normal behaviour only if a single node serves.
+        A node may serve, answer as it did before the faults, or refuse as another node did. If at most one node
+        served before the faults, the others were all followers. Then any of their answers is healthy, even silence.
         """
         manner_of_node = self._manners_before.get(probe) or self._manners_before["write"]
         manners = list(manner_of_node.values())
@@ -251,6 +253,7 @@ class RollCall:
         """
         node = caller.pinned
         refusals = self._healthy_manners("read", node) if node else set()
+        # `refusals` holds the ways in which a healthy follower answers. A client that may use any node accepts none.
         invocations: list[int | None] = []
         async with caller:
             for position, read in enumerate(reads):
@@ -264,6 +267,7 @@ class RollCall:
                     if answer.type != "ok" and self._manner(answer) in refusals:
                         break
                     if now_s() >= deadline_s:
+                        # Give up on this read and on all that follow it.
                         unanswered_count = len(reads) - position
                         return invocations + [None] * unanswered_count
                     await sleep(PAUSE_S)

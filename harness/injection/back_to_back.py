@@ -227,11 +227,12 @@ class BackToBack(Injector):
             is_out_of_time = False
             while queue:
                 name, is_retry = queue.popleft()
+                # Wait until the system has recovered from the last fault: up to the deadline, if there is one.
                 timeout_s = until_s - now_s()
                 if math.isinf(timeout_s):
                     timeout_s = SERVES_WITHIN_S + self._election_timeout_s
                 if self.stuck or not await self._wait_for_recovery(timeout_s):
-                    # The system is blamed only if it had enough time to recover.
+                    # Blame the system only if it had time for an election. Otherwise, the run is just out of time.
                     return "unserved" if timeout_s > self._election_timeout_s else "time"
 
                 # The run's first fault always begins. After a later one is skipped, a shorter one may still fit.
@@ -274,9 +275,9 @@ class BackToBack(Injector):
     def _turn_count(self, name: str) -> int:
         """Return how many turns in a row a fault or pair gets.
 
-        A fault of links involves both of their ends. But a restart under a fault within one node, such as a wrong
-        clock, says nothing about the other nodes. So such a pair gets a turn for each node, unless replicas elect the
-        node that matters.
+        The answer is 1, except for a pair that restarts a node under a fault within that node, such as a wrong clock.
+        Such a turn tests only one node, whereas a fault of links involves both of their ends. So the pair gets a turn
+        for each node. If replicas elect a leader, one turn is enough, because the leader is the node that matters.
         """
         pair = Pair.parse(name)
         if pair is None or pair.on != SAME:
@@ -311,6 +312,7 @@ class BackToBack(Injector):
             long=[long or self._is_user_fault(kind) for kind in kinds],
             nodes=self._turn_count(name),
         )
+        # Number both steps, and link the second to the first, so that a replay finds the pair again.
         first_step = replace(first.inject, number=next(self._step_numbers))
         follows = Follows(first_step.number, variant.when, variant.on)
         second_step = replace(second.inject, number=next(self._step_numbers), follows=follows)
@@ -389,8 +391,11 @@ class BackToBack(Injector):
             candidates = common_nodes
         target, is_leader = await self._choose_node(first.inject, candidates, _name_of_turn([first, second]))
 
+        # The task group is the outer block, so that the first fault can be healed while the second is still running.
+        # That is needed if the first fault blocks the second, for example a partition that blocks a restart.
         async with asyncio.TaskGroup() as group:
             async with self._fault_active(first, approach_s, target, leads=is_leader) as evidence:
+                # Leave out the second fault if the first never began, hit no node, or failed.
                 if evidence is None or not evidence.nodes or first.inject.number in self._inject_errors:
                     return
                 hit_nodes = sorted(evidence.nodes, key=lambda node: node != target)  # The target comes first.
@@ -399,13 +404,15 @@ class BackToBack(Injector):
                 )
                 if follows.when == DURING:
                     await self._wait_until_done_or_blocked(first.inject, group.create_task(run_second()))
+            # The first fault is healed now.
             if follows.when != DURING:
                 await run_second()
 
     async def _choose_node(self, step: Step, candidates: Sequence[str], pair: str) -> tuple[str, bool]:
         """Choose the target node for one fault of a pair. Return the node and whether it is a leader.
 
-        A pair that comes again goes to the next node, since a node with a special job need not be a leader.
+        Each time that a pair is repeated, it hits a node that it has hit least often. This is because the node that
+        matters, for example one with a special job, need not be a leader.
         """
         leaders = await self._leaders() if len(self._cluster.nodes) > 1 else []
         with_wanted_role = [node for node in candidates if (node in leaders) == wants_leader(step)]
@@ -436,6 +443,7 @@ class BackToBack(Injector):
         target = ""  # Without a target, the fault chooses its nodes as it does outside a pair.
         is_leader = False
         if follows.on:
+            # The prefix gives the second fault its own count of visits, apart from that of the first fault.
             target, is_leader = await self._choose_node(step, candidates, f"end of {pair_name}")
         self._started_pairs.append(
             {
@@ -448,13 +456,16 @@ class BackToBack(Injector):
             }
         )
 
-        # A fault of all nodes hits the target too, and some losses show only if no node is spared.
+        # If the step was drawn for all nodes, drop the single target and let it hit them all. That includes the target,
+        # and some data loss shows only if no node is spared. Do not do so if either fault is "fragile", which means
+        # that it may cost a node data that the node has acknowledged.
         may_hit_all = follows.on == SAME or self._ends_all_shards(first, step)
         hits_all = may_hit_all and step.target == "all" and step.nemesis not in self._adaptive
         if hits_all and not is_fragile(self._nemesis(first.nemesis), nemesis):
             target = ""
 
-        # A checkpoint must keep what a node still owes to an unavailable one. To test that, one precedes the restart.
+        # A checkpoint must not discard data that a node still has to send to an unavailable node. To test that, let
+        # background maintenance, which takes checkpoints, visit the node before it restarts.
         restarts_other_node = follows.on == OTHERS and declared(nemesis).restarts
         if self._has_background and self._unavailable_nodes and restarts_other_node:
             await self._wait_for_maintenance([target] if target else candidates)
@@ -462,7 +473,7 @@ class BackToBack(Injector):
         async with self._fault_active(turn, approach_s, target, leads=is_leader):
             pass
 
-        # The node that has come back must also work for a while under the first fault.
+        # If the second fault took a node away, that node is back now. Let it work for a while under the first fault.
         if follows.when == DURING and takes_away(declared(nemesis)):
             timeout_s = self._failover_s + SLACK_S if self._has_replicas else 0.0
             min_wait_s = CALM_S if self._ends_all_shards(first, step) else SLACK_S
@@ -480,7 +491,10 @@ class BackToBack(Injector):
         self.next_to_restart = ()
 
     def _ends_all_shards(self, first: Step, second: Step) -> bool:
-        """Return whether a pair kills all other shards while one is dead. Any of them may coordinate its commits."""
+        """Return whether a pair kills a shard during the kill of another, in a system without replicas.
+
+        The second kill then hits all shards, because any of them may coordinate the commits of the dead one.
+        """
         is_during = second.follows is not None and second.follows.when == DURING
         return not self._has_replicas and is_during and first.nemesis == second.nemesis == Kill.name
 
@@ -489,6 +503,8 @@ class BackToBack(Injector):
 
         For example, a node that restarts during a partition may never become ready. That is not the node's failure.
         """
+        # The second fault counts as blocked once its inject or heal has taken longer than a timeout. A heal gets less
+        # time if the first fault is likely to block it, because it keeps nodes unavailable or slows them down.
         may_block = self._unavailable_nodes or "throttle" in self._nemesis(first.nemesis).needs
         heal_timeout_s = self._failover_s + SLACK_S if may_block else 2 * self._election_timeout_s
         timeouts_s = {"inject": self._election_timeout_s, "heal": heal_timeout_s}
@@ -521,7 +537,8 @@ class BackToBack(Injector):
         step = replace(step, at_s=round(started_s - self._start_s, 3))
         self._record_steps(step, LINGER_S)
 
-        # Inject the fault. What it has done shows in the difference between the effects before and after.
+        # Inject the fault. `effects` lists the links that are cut and the nodes that are silenced, such as by a kill or
+        # a pause. Whatever it gains during the injection is the work of this fault.
         adaptive = self._adaptive.get(step.nemesis)
         effects = in_force(self._cluster)
         cut_count_before = len(effects.cut)
@@ -536,6 +553,7 @@ class BackToBack(Injector):
             self._turns_without_target[step.word] += 1
         max_hold_s = math.inf
         if adaptive:
+            # Only the injection shows what an adaptive fault really was, such as the point at which a node crashed.
             step, max_hold_s = adaptive.resolved(self._cluster, step, evidence)
             self._active_faults[step.number] = step
 
@@ -567,6 +585,7 @@ class BackToBack(Injector):
 
         adaptive = self._adaptive.get(step.nemesis)
         nemesis = self._nemesis(step.nemesis)
+        # A step whose target is SERIES is a placeholder. The adaptive nemesis supplies the real fault.
         if adaptive and step.target == SERIES:
             series = self._series.setdefault(step.word, adaptive.series(self._cluster, step))
             step = replace(next(series), number=step.number, when="", follows=step.follows)

@@ -49,7 +49,8 @@ class Background:
     async def run(self, stop: asyncio.Event) -> None:
         """Run actions until `stop` is set, and let the last one end.
 
-        An action on the leader gets no further turn if the leader has changed after most of its turns.
+        The actions take turns. An action that involves the leader is dropped if the leader has changed after more
+        than half of its turns.
         """
         shortest_s: dict[str, float] = {}  # {action: the duration of its fastest success}
         leader_changes = Counter[str]()
@@ -86,7 +87,11 @@ class Background:
         injector.next_to_restart = ()
 
     async def _wait(self, due_s: float, stop: asyncio.Event) -> None:
-        """Wait for the time, and until clients are served again, unless a fault may be what keeps them waiting."""
+        """Wait until the next action is due: at `due_s`, or sooner if a node is about to restart.
+
+        Also wait until a client has been served since the last action. That is not required during a fault, because
+        the fault may be what keeps the clients waiting.
+        """
 
         def is_due() -> bool:
             has_served = self._recorder.counts["ok"] > self._successes_after_last_action or bool(

@@ -68,6 +68,7 @@ class Injector:
         self._recorder = recorder
         self._tried = tried
 
+        # `in_force` is the cluster's record of the active faults. Give it the run's clock and its count of successes.
         in_force(cluster).now_ns = recorder.now_ns
         if math.isfinite(time_limit_s):  # A scripted test has no time limit, and no load.
             in_force(cluster).succeeded = lambda: recorder.counts["ok"]
@@ -104,7 +105,11 @@ class Injector:
 
     @property
     def needs_quiet(self) -> bool:
-        """Return whether maintenance must wait, since another action runs, or a node may lack its data."""
+        """Return whether background maintenance must wait.
+
+        It waits once a fault is `stuck`. It also waits during a fault that is itself maintenance or an upgrade, or that
+        may cost a node data.
+        """
         faults = [self._nemesis(step.nemesis) for step in self._active_faults.values()]
         return (
             self.stuck
@@ -208,6 +213,7 @@ class Injector:
             await self._wait_for_state(inject, start_s)
             if inject.target == SERIES:
                 until_s = start_s + heal.at_s
+                # Inject the faults of the series one by one, each after clients are served again, until time is up.
                 for step in self._adaptive[inject.nemesis].series(self._cluster, inject):
                     if (
                         self.stuck

@@ -24,8 +24,8 @@ from crosswind.checkers.verdict import Validity
 from crosswind.reports.stored.record import HISTORY, RecordError, RunDirectory, is_keyed, is_long, load
 
 POLL_S = 0.1
-# A workload without keys, or a run with several workloads, must be judged from its beginning each time. The follower
-# spends at most this share of the time on judging, and gives up on such a history when it has this size.
+# A history without keys, or with several workloads, must be judged from its beginning each time. The follower spends
+# at most `_JUDGING_SHARE` of its time on judging, and stops judging such a history at MOST_JUDGED_AGAIN_BYTES.
 _JUDGING_SHARE = 0.04
 MOST_JUDGED_AGAIN_BYTES = 20_000_000
 # A follower is stuck if it takes longer to finish than this time, plus the time to read the history at this speed.
@@ -133,7 +133,8 @@ def _follow(path: Path, *, fail_fast: bool) -> None:
         is_judging = fail_fast
         has_keys = is_keyed(path)
         if is_judging and not has_keys:
-            # Otherwise the first check would include this import and seem slow, and the second would come late.
+            # Import the judge now. Otherwise the import would count as the cost of the first check, and so would
+            # delay the second.
             importlib.import_module("crosswind.harness.judging.judge")
 
         def finds_violation() -> bool:
@@ -145,6 +146,7 @@ def _follow(path: Path, *, fail_fast: bool) -> None:
 
         next_check_s = 0.0
         while not complete.is_set():
+            # Read the next block. If there was none, or less than a block is left, give the history time to grow.
             has_caught_up = not scan.advance() or scan.bytes + BLOCK_BYTES > (path / HISTORY).stat().st_size
             if has_caught_up:
                 complete.wait(POLL_S)

@@ -58,6 +58,7 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
     """
     crash = crash or _crash_of(run.meta)
     facts = run.history.facts
+    # If the run has several workloads, each is a "part" that is judged like a run of its own.
     parts = parts_of(run)
 
     names = _checker_names(run, has_parts=bool(parts))
@@ -75,7 +76,8 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
 
     # A run that did not go as planned must not pass.
     if stop_reason := facts.get("stopped_early"):
-        if worst(verdicts) is Validity.NO:  # The rest of the planned faults and operations were not needed.
+        # A run that stopped at a violation is not expected to have tested everything, so drop its vacuous verdicts.
+        if worst(verdicts) is Validity.NO:
             verdicts = [verdict for verdict in verdicts if verdict.valid is not Validity.VACUOUS]
         else:
             crash = crash or f"it was stopped ({stop_reason}), but the whole history shows no violation"
@@ -139,9 +141,9 @@ def parts_of(run: Run) -> dict[str, Run]:
 
 
 def _verdicts_of_parts(run: Run, options: dict[str, Any]) -> list[Verdict]:
-    """Judge each workload of a shared run. An option goes to the workloads that take it."""
+    """Judge each workload of a run that has several. Each gets only the options that its model accepts."""
     facts = run.history.facts
-    # Before the load begins, the workloads are not yet known to keep their data apart.
+    # If the run ended before its load, the workloads may share data, which would look like a violation.
     if "load" not in facts.get("phases", ()):
         return []
 
@@ -232,6 +234,7 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
     ended_before_final_reads = _crash_of(run.meta) and "final_reads" not in run.history.facts
     if ended_before_final_reads and not options.get("linearizable"):
         return [_without_anomalies(verdict, _NEED_FINAL_READS.get(model, ()))]
+    # Under a weak consistency model the checker may pass although commits were lost, so report those separately.
     if verdict.valid is Validity.NO:
         return [verdict]
     return [verdict, *lost_commits(run.history)]

@@ -51,8 +51,9 @@ def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> st
     if declared not in NETWORKS:
         raise PlanError(f"network is {declared!r}; expected 'hosts', 'proxies' or 'auto'")
 
-    # Some built-in systems declare "auto", but are older than the network "hosts". Users' subclasses and other code
-    # for them may rely on the machine's localhost, so such runs keep the proxies.
+    # Some built-in systems declare "auto", but existed before the network "hosts" did. Users' subclasses, workloads
+    # and faults for them may therefore rely on the machine's localhost. So runs with such code keep the proxies.
+    # `declaring_class` is the class whose body sets `network`, or None if it was set on the object.
     declaring_class = None if system.is_set_on_object("network") else system.owner("network")
     if declared == AUTO and declaring_class and declaring_class.__module__ in _OLDER_THAN_HOSTS:
         is_user_subclass = system.kind.__module__ != declaring_class.__module__

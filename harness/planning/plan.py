@@ -126,7 +126,7 @@ class Plan:
         except LoadError as error:
             raise PlanError(str(error)) from None
 
-        # The system has the last word on the number of nodes.
+        # The system decides how many nodes there are, and raises an error if it cannot have the requested number.
         roles = self.subject.roles(self)
         self._set("nodes", len(roles))
         self._set("not_given", tuple(name for name in self.not_given if name != "nodes"))
@@ -460,8 +460,8 @@ class Plan:
         if self.schedule is not None:  # The times in a schedule file are not scaled by the pace.
             return max(self.time_limit_s, *min_lengths_s)
 
-        # The pace stretches the times that the faults need at least. Without a time limit from the user, the run also
-        # lasts as long as the system needs, and as long as each nemesis usually takes.
+        # The run is at least as long as its faults need, scaled by the pace. If the user gave no time limit, it is also
+        # at least as long as the system asks for (`least_time_s`), and as each nemesis usually takes.
         usual_length_s = 0.0
         if not self.has_time_limit and self.nemeses != ("none",):
             min_lengths_s.append(self.subject.least_time_s)
@@ -518,6 +518,7 @@ class Plan:
             arguments.append(f"{flag('nemesis')}={','.join(faults)}")
 
         # Some fields need no flag: they are handled above, are derived from others, or were left to their defaults.
+        # Neither do the fields that are left out when plans are compared (`tried` and `may_skip`).
         fields_without_flag = ("workload", "nemeses", "not_given", "turns", *self.not_given)
         for option in fields(self):
             if option.name in fields_without_flag or not option.compare:

@@ -43,7 +43,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """
     sharing.give_way(config._parser)
     # `_REWRITTEN` has the flags that were taken as Crosswind's. `FLAGS` has those that have turned out to be the
-    # project's, each with the longer flag that Crosswind uses instead.
+    # project's, each with the longer flag that Crosswind uses instead. A flag in both was taken by mistake.
     clashing = [name for name in config.stash.get(_REWRITTEN, []) if name in FLAGS]
     if not clashing or given(config):
         return

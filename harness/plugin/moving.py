@@ -92,7 +92,7 @@ class Outside:
     def _run_inside(self, item: pytest.Item) -> pytest.TestReport:
         """Run the test in a second pytest process, and return the report that decides its outcome.
 
-        That is a failure report if there is one, else a skip report, else the report of the call phase.
+        The report of a failed phase is preferred, then that of a skip, and then that of the call phase.
         """
         from crosswind.harness.on_hosts import execute
 
@@ -117,6 +117,7 @@ class Outside:
             config.hook.pytest_report_from_serializable(config=config, data=json.loads(line))
             for line in (folder / REPORTS).read_text().splitlines()
         ]
+        # The report of the teardown comes last. Without it, the process has ended in the middle of the test.
         if not reports or reports[-1].when != "teardown":
             pytest.fail(
                 f"the pytest process in the `hosts` network ended with code {exit_code} before this test"

@@ -299,6 +299,7 @@ def _all_values(config: pytest.Config, default_seed: int) -> dict[str, list[Any]
         values["nemesis"] = values["nemesis"] or [("none",)]  # The plan takes its faults from the schedule.
 
     values["seed"] = values["seed"] or [default_seed]
+    # --ssh was split at its commas like any other option, but a plan takes the machines as one string.
     values["ssh"] = [",".join(machines) for machines in values["ssh"]]
     values["consistency"] += values.pop("consistency-model") + values.pop("consistency-models")
     return values
@@ -309,6 +310,7 @@ def _all_combinations(values: dict[str, list[Any]]) -> list[Plan]:
     from crosswind.harness.planning.plan import Plan, subject
     from crosswind.harness.planning.shapes import names_in
 
+    # List (system, workload, nemeses) for each run. The default faults must suit even the smallest number of nodes.
     min_nodes = min(values["nodes"] or [NODES])
     runs = []
     all_workloads: list[str] = []

@@ -61,7 +61,7 @@ class RunSession:
         self._progress_folder = Path(
             self._worker_input["crosswind_live"] if self._worker_input else _temporary(config)
         )
-        # A run that failed last time counts as failed until it has passed.
+        # Carry over the runs that failed in the last session. Each stays on the list for `--lf` until it has passed.
         self._failed_plans = {
             name: plan for name, plan in self._named_plans() if plan.to_json() in failed_before(config)
         }

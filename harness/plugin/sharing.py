@@ -37,6 +37,7 @@ def rewrite(parser: pytest.Parser, args: list[str]) -> list[str]:
     if not any(argument.partition("=")[0] in free_options for argument in arguments):
         return []
 
+    # Rewrite only the arguments that pytest's parser does not claim as one of its flags or as the value of a flag.
     parsed, unknown = parser.parse_known_and_unknown_args(arguments)
     unclaimed = {*unknown, *parsed.file_or_dir}  # argparse takes a flag with a space in its value for a file.
     names = []

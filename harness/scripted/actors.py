@@ -81,6 +81,7 @@ class Actors:
             children = (task / "children").read_text()
         except OSError:
             return False
+        # `activity` returns None if a thread of the child processes is not asleep.
         with contextlib.closing(Threads(*map(int, children.split()))) as programs:
             return state.startswith((b"R", b"D")) or programs.activity(()) is None
 

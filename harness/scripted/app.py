@@ -344,6 +344,8 @@ class App:
         ends = " -> ".join(str(end) for end in (source, target) if end)
         # The fault is aimed at one exchange if any of these arguments differs from its default.
         is_aimed = (at, exact, nth, before, after) != ("", False, 1, False, None)
+
+        # A fault that does not hit a single exchange consists of the steps of a nemesis, as in a run.
         if not self._hits_one_exchange(kind, target, options, is_aimed=is_aimed):
             nemesis = self._nemesis(kind)
             steps = self._steps.of(nemesis, source or getattr(kind, "aim", source), target, options)
@@ -369,7 +371,9 @@ class App:
 
     def _hits_one_exchange(self, kind: Any, target: Names, options: Facts, *, is_aimed: bool) -> bool:
         """Tell whether a fault hits one exchange, as opposed to being the steps of a nemesis."""
-        if kind in ("lose-reply", "close") and not is_aimed:  # A nemesis has each of these names too.
+        # "lose-reply" and "close" are also names of nemeses. Without an aim, they hit one exchange only if the call
+        # names a server, gives no options of the nemesis, and the cluster's proxies can hit single exchanges.
+        if kind in ("lose-reply", "close") and not is_aimed:
             return bool(target and not options and getattr(self._session.cluster, "traps", None))
         return is_aimed or kind in tuple(AT_EXCHANGE)
 
@@ -427,6 +431,7 @@ def start_early(
     choose: a function that returns the roles to start early. It takes the argument that was passed to `start`,
         and the system object that was built from that argument
     """
+    # Only plain local processes start early: no other backend, no decrypted links, and no disks that can fail.
     if type(app._session.cluster) is not SystemCluster or app._session.decryption or app._disks:
         return None
     roles = choose(app._system_argument, app.system)
@@ -440,7 +445,10 @@ def start_early(
 
 
 def without_delay(make_app: Callable[[], App]) -> App:
-    """Return an `App` whose links add no delay. A request may have hundreds of statements, and a migration far more."""
+    """Return an `App` whose links add no delay.
+
+    Even a small delay adds up, because a request may have hundreds of statements, and a migration far more.
+    """
     app = make_app()
     make_cluster = app._make_cluster
 

@@ -189,10 +189,11 @@ class AtExchange(Block):
     async def _revive(self, node: str) -> str:
         """Prove that the proxy has killed a node, and start it again. Return why the proof failed, or ""."""
         session = self._session
+        # `reviving` maps each fault to the node that it is restarting. An earlier fault may be restarting this node.
         is_starting = node in session.reviving.values()
         session.reviving[self] = node
         if self._aim.kind == "restart":
-            # The time of the last restart counts as infinitely late until this one is complete.
+            # `restarted_s` is when the last restart was complete. It is infinite while one is under way.
             session.restarted_s = math.inf
         try:
             if is_starting:
@@ -200,6 +201,7 @@ class AtExchange(Block):
                 killed = await session.cluster.kill([node], lose_unsynced=False)
                 started = await session.cluster.start_nodes([node])
                 return "; ".join(not_gone(killed, [node]) + not_replaced(killed, started, [node]))
+            # The node is dead already. The nemesis `kill` still supplies the evidence for that, and starts it again.
             [step] = self._steps.of(NEMESES["kill"], node, "", {})
             await session.act(step)
             evidence = await session.act(replace(step, action="heal"))
@@ -233,7 +235,8 @@ class AtExchange(Block):
                 await self._earlier_fault._await_revival()
             await self._await_hit()
         await self._traps.remove(self._number)
-        # A test that has left the block without its reply has given up.
+        # If the caller is the test itself, and it has left the block without the late reply, it has given up. That
+        # proves the fault's effect.
         if self._aim.kind == "late-reply":
             await self._traps.hit(self._number)
             await asyncio.sleep(0)  # Let `_follow` see the hit and note who is waiting for the reply.
@@ -290,6 +293,7 @@ class AtExchange(Block):
         if self._earlier_fault and not self._earlier_fault.hit:
             return "the fault in `after` hit nothing"
         if aim.kind == "error-reply":
+            # `message.error` is the transient error that this fault could have injected at that message.
             errors = dict.fromkeys(
                 f"{message.label} ({message.error})" for message in on_link if message.error
             )

@@ -78,7 +78,7 @@ def maker(
     if type(nodes) is not int or not 1 <= nodes <= MOST_OF_A_ROLE:
         raise PlanError(f"nodes is {nodes!r}; expected a number from 1 to {MOST_OF_A_ROLE}")
     if system == ORCHESTRATOR:
-        # The plan starts the cluster with what these faults need.
+        # A plan decides from its faults what the cluster needs. So list faults that need the requested disks and store.
         faults = ["kill"]
         if disks:
             faults.append("power-off")
@@ -96,8 +96,9 @@ def maker(
         raise PlanError("only the orchestrator has the options `cluster` and `object_store`; leave them out")
     description = Description.of(system)
     warn(misspelled(description))
-    # A Compose class can run as a "stack", with a side container that gives the faults at exchanges. But if the class
-    # has `nodes`, a script gets the faults of a run, which act on packets and disks, unless it asks for that container.
+    # A Compose class normally runs as a "stack": with a side container, whose proxies can hit single exchanges. A class
+    # that has `nodes` instead runs as in `crosswind.run`, where faults act on packets and disks. It runs as a stack
+    # only if the test asks for network="side-container".
     is_stack = description.way == "compose" and (description.nodes is None or network == SIDE_CONTAINER)
     if is_stack and network == SIDE_CONTAINER:
         network = None

@@ -91,6 +91,7 @@ def repeated(request: Request, taken: Sequence[Request], *, is_function: bool) -
 
     taken: the requests so far, in their order. is_function: whether the actor is a test's function, and not a worker
     """
+    # Go back through the requests that changed nothing. `slept` says whether the actor has paused since `earlier`.
     slept = request.slept
     for earlier in itertools.takewhile(lambda earlier: earlier.is_fruitless, reversed(taken)):
         if earlier.actor == request.actor:
@@ -108,6 +109,8 @@ def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool
 
     is_alone: whether no other actor is active. The function is then unlikely to be waiting for another actor
     """
+    # Go back to the last change, and count the actor's requests that equal this one. Stop early at a long stretch
+    # of its other requests, because that is not a polling loop.
     equal_requests = 0
     requests_between = 0
     for earlier in reversed(taken):
@@ -122,7 +125,6 @@ def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool
             requests_between += 1
 
     # The module's docstring explains these limits. They count the earlier requests, without this one.
-    # Only the requests since the last change were counted, because a repeat after a change is not polling.
     if has_slept(request, taken) and not is_alone:
         return equal_requests >= 2 or _count_similar(request, taken) >= 5
     return equal_requests >= 12 or _count_similar(request, taken) >= 30
@@ -147,7 +149,8 @@ def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool
     if not have_ended and not any(earlier.is_news_to(actor) or earlier.actor == actor for earlier in taken):
         return True
 
-    # Collect the worker's requests with this label since the last change, the latest first.
+    # Collect the worker's requests with this label since the last change, the latest first. If the worker has paused
+    # before this request, its own changes do not count.
     same_requests = []
     for earlier in reversed(taken):
         is_by_worker = earlier.actor == actor
@@ -159,14 +162,18 @@ def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool
     if same_requests and request.slept:
         return True
     if same_requests and same_requests[0].facts["outcome"] in NOTHING:
-        # A worker that runs a job may also find nothing twice.
+        # The last attempt found nothing. But a worker that runs a job may also find nothing twice. So once the
+        # functions have ended, it takes three earlier attempts to count as polling.
         return len(same_requests) > 2 or not have_ended
     # A worker that neither sleeps nor gets an empty reply counts as polling only after many similar requests.
     return _count_similar(request, taken) >= 20
 
 
 def may_go_early(request: Request, taken: Sequence[Request]) -> bool:
-    """Tell whether a worker that seems to poll has yet to make this request: its first, or a new one of its round."""
+    """Tell whether a worker that seems to poll may still take this step before the others.
+
+    It may if this is its first request, or if the request is new and continues its current round without a pause.
+    """
     own_requests = [earlier for earlier in taken if earlier.actor == request.actor]
     similar_contents = [earlier.facts["content"] for earlier in own_requests if earlier.kind == request.kind]
     is_new = request.facts["content"] not in similar_contents and len(similar_contents) < _MAX_SIMILAR

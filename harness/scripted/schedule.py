@@ -245,9 +245,11 @@ class Schedule:
         self.is_stopped = False
 
     def run(self, unasked: Sequence[Facts] = ()) -> None:
-        """Return when the functions have ended and the workers are idle, or when steps can be held no longer.
+        """Take steps until the functions have ended and the workers are idle.
 
-        unasked: the requests that nodes have sent by themselves before
+        The schedule ends early after MOST_STEPS choices, or when a fault lets the actors run freely.
+
+        unasked: the requests that nodes sent before this call, without being prompted by the test
         """
         self._await_workers()
         self._note_sleepers(unasked)
@@ -310,7 +312,7 @@ class Schedule:
         return None
 
     def _note_sharing(self) -> None:
-        """Record a gap if two actors have requests held on the same connection.
+        """Add a warning to the trace if two actors have requests held on the same connection.
 
         One request cannot overtake another on a connection, so some orders cannot be tried.
         """
@@ -332,7 +334,10 @@ class Schedule:
         return max((index for index, request in enumerate(self._taken) if request.actor == actor), default=-1)
 
     def _is_polling(self, actor: str) -> bool:
-        """Return whether an actor repeats a request although nothing has changed. If so, other actors run first."""
+        """Return whether an actor repeats a request although nothing has changed. If so, other actors run first.
+
+        For a function, also note in the trace that it polls, and warn if that is only a guess.
+        """
         request = self._next_request(actor)
         # `is_kept` means that the request was answered, and that its reply is held back as a step of its own.
         if request is None or request.is_kept:
@@ -383,6 +388,7 @@ class Schedule:
         choice.request = None if choice.mark == STARTS else self._next_request(actor)
         step = self._record_step(actor, choice.request)
         choice.label = step.label
+        # A step that is released together with the previous one (the mark AT_ONCE) does not interrupt that step.
         step.is_switch = is_switch and not self._joined_numbers
         self._trace.choices.append(choice)
 
@@ -408,12 +414,14 @@ class Schedule:
         When the order has ended, the previous actor goes on if it is ready, and else the one that has waited longest.
         """
         previous = self._running
+        # `running` is the previous actor if it could go on, and else empty.
         running = previous if previous in ready_actors else ""
         if self._order:
             actor, mark = split_turn(self._order.popleft())
         else:
             actor, mark = split_turn(running or min(ready_actors, key=self._last_turn))
 
+        # List the alternatives to this choice, from which the search builds other orders. `Choice` explains each field.
         duplicates = self._unstarted_duplicates()
         distinct_actors = tuple(other for other in ready_actors if other not in duplicates)
         choice = Choice(actor, distinct_actors, running, alike=duplicates, mark=mark)
@@ -478,29 +486,38 @@ class Schedule:
         return {request.actor for request in answered if request.is_kept and request.is_slow}
 
     def _take_chosen_step(self, choice: Choice, step: RaceStep, able_actors: list[str]) -> None:
-        """Take the chosen step. `choice.mark` may ask for a simultaneous step, a slow reply or a whole polling loop."""
+        """Carry out the chosen step: deliver a push, finish a function's start, or release a request or its reply.
+
+        `choice.mark` may ask for more: to delay what the step pushes or queues (SLOW_PUSH, QUEUED), to release it
+        together with the next step (AT_ONCE), to delay its reply (SLOW), or to run a whole polling loop (TO_ITS_END).
+        """
         next_actor, _ = self._upcoming_turn()
-        has_partner = next_actor in able_actors and next_actor != choice.actor and not self._joined_numbers
+        # Only two steps can go at once. `_joined_numbers` is not empty if this step is already the second of a pair.
+        can_pair_with_next = (
+            next_actor in able_actors and next_actor != choice.actor and not self._joined_numbers
+        )
+        # If `request.is_kept`, the request has been answered already, and this step only delivers the reply.
         request = choice.request
         if step.is_push:
             self._deliver(choice.actor)
             self._settle()
         elif not request:
-            # The step only starts a function. A step that was waiting for it can go now.
+            # The step only starts a function, which `_choose` has done. Release any step that is paired with it.
             joined_numbers = self._joined_numbers
             self._joined_numbers = []
             self._settle(joined_numbers)
         elif choice.mark in (SLOW_PUSH, QUEUED):
             step.delays = choice.mark
             self._delay(request, choice.mark)
-        elif choice.mark == AT_ONCE and has_partner and not request.is_kept:
-            # Keep this step back, so that it is released together with the next one.
+        elif choice.mark == AT_ONCE and can_pair_with_next and not request.is_kept:
+            # Do not release this request yet. The next step releases both.
             self._start(next_actor)
             self._joined_numbers = [request.facts["number"]]
             step.at_once = True
         else:
             if request.facts["source"] == CLIENT and request.facts["protocol"] in _MULTIPLEXED:
-                # If the next actor started later, its first request would queue behind this actor's next request.
+                # The functions may share one connection, on which no request can overtake another. Start the next actor
+                # now, so that its first request gets in line before the request that this actor will send next.
                 self._start(next_actor)
             request.is_slow = choice.mark == SLOW and not request.is_kept
             self._release(request)
@@ -508,12 +525,13 @@ class Schedule:
                 self._poll_to_end(choice)
 
     def _delay(self, request: Request, mark: str) -> None:
-        """Take a step, and hold what it makes a server push, or keep its job in the queue."""
+        """Release a request, but delay its effect: the message that it makes a server push, or the job it queues."""
         pushes_before = self._pushes
         number = request.facts["number"]
         request.is_kept = False
         self._last_moved = request.actor
-        # Until "pass", the proxy catches the server's pushes, or withdraws the workers' waits to keep a job queued.
+        # "catch" makes the proxy hold the server's pushes. "withdraw" makes it interrupt the workers that wait for a
+        # job, so that the job stays in its queue. Either lasts until "pass".
         self._stage.steer("catch" if mark == SLOW_PUSH else "withdraw", request.facts["target"])
         self._advance([number])
         self._await_push(pushes_before, PATIENCE_S)
@@ -563,7 +581,8 @@ class Schedule:
         """Let an actor keep polling until it stops or reaches a limit, to see whether it gives up."""
         until_s = time.monotonic() + POLLING_S
         choice.polls.append(choice.label)
-        # In a long loop, only some requests look like polls. The others are recognized because they came before.
+        # In a long loop, `_next_retry` recognizes only some of the requests. To recognize the others, count how often
+        # the actor has sent each kind of request since another actor last took a step.
         requests_of_turn = itertools.takewhile(
             lambda request: request.actor == choice.actor, reversed(self._taken)
         )
@@ -581,6 +600,7 @@ class Schedule:
                 return
             choice.polls.append(self._record_step(choice.actor, request).label)
             contents.add(request.facts["content"])
+            # The loop is varied if more than half of its requests have distinct contents.
             choice.is_varied = 2 * len(contents) > len(choice.polls)
             self._release(request)
 
@@ -611,7 +631,8 @@ class Schedule:
         self._last_moved = actor
 
         if self._joined_numbers or request.is_slow:
-            # Replies to steps that go at once pass one by one, so that each later request has one owner.
+            # Hold the replies back. A slow reply becomes a step of its own. The replies to two steps that go at once
+            # are delivered one by one, so that it is clear which actor sends each later request.
             numbers = [*self._joined_numbers, number]
             self._joined_numbers = []
             self._advance(numbers, keep_reply=True)
@@ -665,7 +686,8 @@ class Schedule:
             self._advance(wait_s=_POLL_INTERVAL_S)
         self._await_timer()
 
-        # Number the nodes again, beginning with those that have a request now.
+        # Forget the actor names that were given out above. Only the nodes that have a request now get one, so that the
+        # first such node of a role is number 1.
         self._actor_of_node = {}
         for request in self._open_requests.values():
             request.actor = self._register_node(request.facts["source"])
@@ -799,6 +821,7 @@ class Schedule:
         keep_reply: hold their replies back. wait_s: how long to wait for something new to happen
         """
         began_s = time.monotonic()
+        # If the caller asks to wait, a request that arrives now has followed a pause of its actor.
         slept = bool(wait_s)
         while not self.is_stopped:
             report = self._stage.advance(list(numbers), keep_reply, wait_s)
@@ -819,6 +842,7 @@ class Schedule:
             if report["quiet"] and not numbers:
                 return
 
+            # A thread is still running. Allow it more time if a request or a reply is still expected.
             is_awaited = self._silent_actors() or any(
                 request.state == "sent" for request in self._open_requests.values()
             )
@@ -829,9 +853,10 @@ class Schedule:
     # Finding the actor that a request belongs to.
 
     def _is_background(self, report: Facts) -> bool:
-        """Return whether a request is a service's own background traffic, and remember that for a new request.
+        """Return whether a request is background traffic, which a service sends by itself and which is not a step.
 
-        That is so for a known background statement, and for the end of a transaction that had only such statements.
+        Background traffic is a statement listed in `Stage.background`, or the COMMIT or ROLLBACK of a transaction that
+        had only such statements. A request is classified when it is first reported, and the answer is remembered.
         """
         number = report["number"]
         connection = report["connection"]
@@ -865,6 +890,7 @@ class Schedule:
         never_active = {worker for worker in self._idle_workers if worker not in self._actor_of_node}
         self._idle_workers = waiting_workers | never_active
 
+        # Take this list before the reports are applied, so that `_note_state` can tell which replies are new.
         unanswered = [
             request
             for request in self._open_requests.values()
@@ -1000,7 +1026,7 @@ class Schedule:
             self._trace.deadlock = f"deadlock: {waits}; the server aborted {victim.actor}"
 
     def _note_parallel(self) -> None:
-        """Record a gap for requests that an actor sent at once, unless they only read what no actor writes."""
+        """Warn about requests that an actor sent at once, unless they only read what no actor writes."""
         writes = [request.facts for request in self._taken if request.facts["writes"]]
         for request in self._parallel:
             if not request.facts["harmless"] or any(_may_see(request.facts, write) for write in writes):
@@ -1013,7 +1039,11 @@ class Schedule:
 
 
 def _may_see(read: Facts, write: Facts) -> bool:
-    """Tell whether a read may depend on a write. The label of SQL has one table, and its text also the joined ones."""
+    """Tell whether a read may depend on a write.
+
+    For SQL, the read must mention a table that the write's label names. The read's label names only one table, so its
+    full statement is searched too, which includes the joined tables.
+    """
     if read["target"] != write["target"]:
         return False
     if read["protocol"] not in ("postgres", "mysql") or not read["statement"]:

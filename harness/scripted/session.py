@@ -165,7 +165,7 @@ class Session:
         """Return the nodes that are restarting. Raises the same errors as `check`."""
         await self.check()
         restarted: Sequence[str] = []
-        # During a fault, a role may end again and again.
+        # During a fault, a role may end and restart again and again, so such restarts count only between faults.
         if isinstance(self.cluster, Roles) and not self.active:
             restarted = await self.cluster.starting()
         return [*self.reviving.values(), *restarted]

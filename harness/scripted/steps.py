@@ -117,7 +117,8 @@ class Steps:
                     " inject a fault into its connections instead"
                 )
 
-        # Such a step is aimed at a role as a whole. Otherwise, each node of the role gets its own step.
+        # A fault of links, or one whose mode picks nodes by itself, gets one step for the role as a whole. Any other
+        # fault gets a step for each node of the role.
         aims_at_role = hits_links or options.get("mode") in ("one", "leader", "follower", "majority")
         aims = _as_list(source) if aims_at_role else nodes
         return [replace(self._draw_step(nemesis, options, aimed=True), aim=aim) for aim in aims]
@@ -152,7 +153,8 @@ class Steps:
             raise PlanError(
                 f"{nemesis.name} has no option {next(iter(unknown_options))}; it has: {valid_options}"
             )
-        # The damage of bit-rot must outlast the block only if the test asks for that, so its mode is never drawn.
+        # If the test has named nodes, take the first mode that hits those nodes. Do the same for bit-rot, because a
+        # drawn mode might leave damage that outlasts the block, and that must happen only if the test asks for it.
         if mode is None and (aimed or nemesis.name == "bit-rot"):
             mode = next((target for target in _AIMED_TARGETS if target in nemesis.targets), None)
 
@@ -164,7 +166,6 @@ class Steps:
         options |= given_options
         step = Step(next(self._numbers), 0.0, nemesis.name, "inject", mode or drawn_step.target, options)
 
-        # A schedule's "target" is called "mode" in a scripted test.
         if step.target not in nemesis.targets:
             modes = ", ".join(nemesis.targets) or "none"
             raise PlanError(f"{nemesis.name} has no mode {step.target!r}; it has {modes}")

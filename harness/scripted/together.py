@@ -117,6 +117,7 @@ class InOrder(Block):
 
     def __init__(self, together: Together, order: str) -> None:
         cluster = together.session.cluster
+        # The name is checked too, to exclude the other subclasses of SystemCluster, which run on hosts or machines.
         proxied_clusters = SystemCluster.name, StackCluster.name
         if not isinstance(cluster, SystemCluster) or cluster.name not in proxied_clusters:
             raise PlanError('steps can be ordered only between roles behind proxies; use network="proxies"')
@@ -126,6 +127,7 @@ class InOrder(Block):
             raise PlanError(str(error)) from None
         self._together = together
         self._traps = traps_of(together.session)
+        # The actors that the order names. A turn such as "to-api" only delivers a pushed message, so it is left out.
         self._named_actors = {split_turn(turn)[0] for turn in self._order if not turn.startswith(TO)}
         nodes = list(map(cluster.node, cluster.nodes))
         self._servers = {node.name: (node.host, node.port) for node in nodes if node.address}
@@ -181,6 +183,7 @@ class InOrder(Block):
             is_idle_poll = outcome in NOTHING and (caller, request_label) in self.trace.idle
             is_background = (self.roles.get(caller), message.get("statement")) in self.background
             is_work = not (message["routine"] or message["harmless"] or is_idle_poll or is_background)
+            # A caller that is the server of an open call may be working on that call.
             if is_work and caller in self.roles and caller not in open_calls.values():
                 warning = (
                     f"{self.roles[caller]} went on after `together` had returned, with requests in no order"

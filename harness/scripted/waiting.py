@@ -97,6 +97,7 @@ class Waiting:
         """
         __tracebackhide__ = True
         error = result if isinstance(result, Exception) else None
+        # `stays` normally fails at the first error. It tolerates one that a deliberate restart has caused.
         if error and self._stays and self._met_restart(error):
             self._elapsed_s()  # This extends the limit while the server restarts.
             return False
@@ -140,7 +141,7 @@ class Waiting:
         """Tell whether the check raised only because the fault `restart` had killed a server."""
         if self._session is None or isinstance(error, AssertionError):
             return False
-        # The check may have heard of the kill before the session.
+        # The check may have noticed the kill before the session did, so let the session catch up.
         self._session.loop.do(self._session.hear_exits())
         return self._session.restarted_s > self._check_called_s
 

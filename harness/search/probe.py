@@ -99,6 +99,7 @@ def probe(
     trial = Trial(plan, clock, stop_if_out_of_time, steps)
     chosen_tuning = tuning or simulation.tuning(plan, steps)
     cluster = simulation.cluster_of(plan, clock, replace(chosen_tuning, inside=inside), keeps_events=False)
+    # With `inside`, the cluster has a Watchdog, which checks Raft's invariants at each step of the simulation.
     watchdog = cluster.watching
     if isinstance(watchdog, Watchdog) and not to_the_end:
         watchdog.on_violation = partial(_abandon, trial, clock)
@@ -161,7 +162,7 @@ def _abandon(trial: Trial, clock: VirtualClock) -> None:
 def _client_findings(trial: Trial) -> list[SimulatedViolation]:
     """Return the violations that clients could see: a failure to recover, or a history that is not linearizable.
 
-    If a fault is still active, only the check of recovery is skipped.
+    If a fault could not be healed, no recovery is expected. Linearizability is checked even then.
     """
     history = History(ops=trial.recorder.ops, facts=trial.facts)
     findings = [] if still_harmed(history) else _recovery_findings(trial)

@@ -63,6 +63,8 @@ def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
     """Shrink a failing run on real processes. Save the smallest run that still fails, and return a summary of it.
 
     If the tries showed several violations, also save the first run with each of them.
+
+    was: the inputs of the original run
     """
     with temporary() as scratch:
         repeat = OnProcesses(Path(scratch))
@@ -71,6 +73,7 @@ def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
         RUNS.mkdir(parents=True, exist_ok=True)
         # If all tries showed the same violation, the smallest run is enough.
         other_runs = repeat.first_runs if len(repeat.first_runs) > 1 else {}
+        # Move the runs that are worth keeping out of the scratch directory. The result is {old path: new path}.
         saved_at = {
             directory: os.path.relpath(shutil.move(directory, RUNS / directory.name))
             for directory in {repeat.shown, *other_runs.values()}

@@ -129,8 +129,8 @@ class _Shrinker:
             raise CannotShrinkError(
                 "the run shows no violation when it is repeated; there is nothing to shrink"
             )
-        # Later violations may be consequences of the first.
-        # The repeat may also show another violation than the original run, and that must not take its place.
+        # Choose the kind of violation to preserve. Take the earliest, because later ones may be its consequences.
+        # Prefer a kind that the original run showed too, since the repeat may have run into a different bug.
         self._kind = next(
             (kind for kind in first_repeat.kinds if kind in original.kinds), first_repeat.kinds[0]
         )
@@ -142,6 +142,7 @@ class _Shrinker:
         """Simplify the run in one way after another, and return the smallest one that still shows the violation."""
         faults_before = len(pairs(self._original.schedule))
         self._try_blamed_fault_alone()
+        # "Noise" is a fault that only disturbs packets. Such faults and the others are removed in separate rounds.
         self._remove_faults(lambda fault: not _is_noise(fault))
         self._remove_faults(_is_noise)
         self._simplify_tuning()
@@ -177,7 +178,8 @@ class _Shrinker:
         if candidates and self._try_schedule(_schedule(other_faults)):
             return
 
-        # Split the candidates into pieces, and try to leave out each piece. After a success, one piece fewer is left.
+        # Split the candidates into pieces, and try to leave out each piece. After a success, go on with one piece
+        # fewer, so that the pieces keep their size.
         pieces = 2
         while len(candidates) >= 2:
             for remaining in without_a_piece(candidates, pieces):

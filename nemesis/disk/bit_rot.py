@@ -53,7 +53,8 @@ class BitRot(BaseNemesis):
 
     async def inject(self, cluster: CanDamage, step: Step) -> Evidence:
         """Damage a node's files, either permanently, or by a flipped bit that the heal flips back."""
-        # Permanent damage may hit only a minority. A role of one or two nodes has none, so its bit is flipped back.
+        # The targets in `lasting_rot.WEIGHTS` ask for permanent damage, which may hit only a minority of a role. A role
+        # of one or two nodes has no minority, so it gets a flipped bit instead.
         if step.target in lasting_rot.WEIGHTS and lasting_rot.has_minority(cluster, step.aim):
             return await lasting_rot.inject(cluster, step)
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
