@@ -72,7 +72,11 @@ class Bench:
         raise ClusterError(f"the leader changed {ATTEMPTS} times without a fault: this machine is too busy")
 
     async def kill(self) -> Kill | None:
-        """Kill the leader and start it again. Return None if it was no longer the leader."""
+        """Kill the leader, measure the election of its successor, and start the killed node again.
+
+        Return None if the first node to acknowledge a command has won no election since the kill. In that case the
+        killed node was no longer the leader.
+        """
         leader = await self.settled()
         others = [node for node in self._cluster.nodes if node != leader]
         clients = await asyncio.gather(*(self._open_client(node, pinned=node) for node in others))

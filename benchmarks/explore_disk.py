@@ -25,7 +25,10 @@ READ = "pragma integrity_check; select v from a union select v from b"
 
 
 def measure(journal: str, faults: str) -> dict[str, float]:
-    """Explore with the Crosswind on the path. The CPU time includes all child processes."""
+    """Explore SQLite with whichever checkout of Crosswind is on the import path, and return the times and the checks.
+
+    The CPU time includes all child processes.
+    """
     import crosswind
 
     checks = []

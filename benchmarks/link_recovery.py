@@ -97,7 +97,8 @@ async def measure(address: str, cut: Cut) -> None:
     for cut_s in CUTS_S:
         took_s = []
         for number in range(REPEATS):
-            # Time for the stream to recover, each time at another point between two keepalives.
+            # Let the stream recover. The pause grows a little, so that each cut begins at another point between two
+            # keepalives.
             await asyncio.sleep(1.2 + 0.5 * number / REPEATS)
             await cut(True)
             await asyncio.sleep(cut_s)

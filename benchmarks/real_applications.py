@@ -113,6 +113,7 @@ def show(name: str, side: str, run: Measured) -> bool:
 
     side: "old" or "new", the checkout that has made the run
     """
+    # An application without known races gets the empty pattern, which matches every race.
     race_pattern = TRUE_RACES.get(name, "")
     race_times_s = [at_s for sentence, at_s in run.races.items() if re.search(race_pattern, sentence)]
     first_s = min(race_times_s, default=None)

@@ -81,6 +81,7 @@ def alarms_of(outcomes: Sequence[Outcome], directory: Path) -> list[Alarm]:
         if not outcome.failures:
             continue
         attempt = outcome.attempt
+        # Whether a PySyncObj node dropped journal entries at its start. Clients cannot tell that bug from others.
         dropped = has_dropped(directory / outcome.directory)
         for failure in outcome.failures:
             symptom = failure.name.symptom

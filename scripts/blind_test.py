@@ -35,6 +35,7 @@ def main() -> None:
     bug_names = Random(f"{seed}/blind").sample(list(MUTANTS), options.bugs)
     answer_key = []
     for number, name in enumerate(bug_names, 1):
+        # Try up to 500 seeds with this bug planted, and keep the runs that fail.
         with processes(1) as (executor, at_a_time):
             failing_runs = sweep(Campaign(seed, 500, mutant=name), executor, at_a_time).found
         if not failing_runs:

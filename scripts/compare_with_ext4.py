@@ -167,7 +167,7 @@ def play(disk: Disk | Ext4, history: list[Call]) -> Outcome:
     disk.sync()
 
     errnos: list[int | None] = []
-    # For each file: its content at its last sync, followed by its content after each later call.
+    # For each file: its content at its last sync (empty if it had none), followed by its content after each later call.
     versions_by_inode: dict[int, list[bytes]] = {}
     for call in history:
         try:

@@ -79,7 +79,7 @@ def judged(run: Run) -> tuple[Measured, RunFinding]:
 
 
 def add(source: Path, name: str) -> Path:
-    """Save in docs/found/<name> what the verdict on a run rests on, and return the finding's page."""
+    """Copy the operations that show a run's anomaly to docs/found/<name>. Create the finding's page, and return it."""
     run = load(source)
     folder = FOUND / name
     _, finding = judged(run)
@@ -90,7 +90,8 @@ def add(source: Path, name: str) -> Path:
     # The page shows the run as a pytest command, so the recorded command's first word is replaced.
     command = "pytest " + run.meta["command"].partition(" ")[2]
     plan = run.meta["plan"]
-    if "--schedule=" in command:  # the command then finds that file here
+    # If the run replays a saved schedule, copy that file too, and make the command and the plan point to the copy.
+    if "--schedule=" in command:
         shutil.copy(source / SCHEDULE, folder)
         relative_folder = str(folder.relative_to(DOCS.parent))
         command = re.sub(r"(?<=--schedule=)\S+", relative_folder, command)
@@ -121,13 +122,14 @@ def _json_line(op: Op) -> str:
 def _relevant_ops(run: Run, anomaly_indices: frozenset[int]) -> Iterator[Op]:
     """Yield the operations on the anomaly's keys, up to the anomaly's last operation, and then the faults.
 
-    Failed calls and other reads are left out. They change nothing, so what is impossible without them is impossible
-    with them. A log keeps its polls, because a record that no poll returns counts as lost.
+    Failed calls and reads are left out, unless they are part of the anomaly. They change nothing, so the anomaly
+    remains without them. The workload `log` keeps its polls, because a record that no poll returns counts as lost.
     """
     workload = run.meta["plan"]["workload"]
     calls = list(run.history.calls())
     anomaly_calls = [call for call in calls if anomaly_indices & _indices(call)]
     until_ns = max((call.completion or call.invoke).time_ns for call in anomaly_calls)
+    # A queue has no keys. Keep only the calls on the anomaly's elements, and those whose outcome is unknown ("info").
     if workload == "queue":
         elements = {element for call in anomaly_calls for element in _elements(call)}
         calls = [

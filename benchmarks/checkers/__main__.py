@@ -96,7 +96,8 @@ def main() -> int:
 def _histories(max_operations: int, cache: Path) -> list[tuple[Source, int, str, Path]]:
     """Return the source, the size, a remark for the table and the file of each history. Record missing ones."""
     histories = []
-    # A child's peak memory starts at its parent's, so this process must stay small.
+    # Record in another process, so that this one stays small. The peak memory that is measured for a command starts at
+    # that of its parent, which is this process.
     with ProcessPoolExecutor(1) as recorder:
         for source in SOURCES:
             for size in source.sizes:

@@ -36,8 +36,9 @@ def _round(model: str, key: int, n: int) -> list[CallSpec]:
         return "txn", [[f, *argument] for f, argument, _ in steps], [[f, *result] for f, _, result in steps]
 
     so_far = list(range(1, n + 1))
-    # For long-fork, two rounds share a pair of fresh keys. The even round writes the first and the odd one the
-    # second, and each then reads both. Round 0 does not exist, so key 0 is never written.
+    # For long-fork, two rounds share a pair of fresh keys. The even round writes the first key, and the odd round the
+    # second. Each round then reads both keys, and `fork` holds these two reads. There is no round 0, so the pair's key
+    # with the number 0 is never written.
     pair_start = (key * ROUNDS + n) // 2 * 2
     fork: list[CallSpec] = []
     for offset in (0, 1):

@@ -30,7 +30,8 @@ def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float |
     until_s: the deadline, on the clock time.monotonic
     """
     with tempfile.TemporaryDirectory() as directory:
-        # Not the repository itself, or the older Python would import this checkout's crosswind.
+        # Run in a folder that holds only a link to the benchmarks. In the repository's root, the older checkout's
+        # Python would import this checkout's crosswind.
         Path(directory, "benchmarks").symlink_to(Path(__file__).resolve().parents[1])
         command = [str(python), "-m", "benchmarks.first_failure.programs", name, mode]
         began_s = time.monotonic()
@@ -60,7 +61,7 @@ def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float |
 
 
 def compare(pythons: Sequence[Path], names: Sequence[str], mode: str, until_s: float) -> tuple[str, bool]:
-    """Print a row for each program. Return the cells of their sum, and whether all results were right."""
+    """Print a row for each program. Return the table cells with the total times, and whether all results were right."""
     totals_s = [0.0] * len(pythons)
     counted_programs = 0
     all_right = True

@@ -118,8 +118,8 @@ def run(name: str, fixed: bool, app: App, key: str) -> None:
     if name not in checks:
         app.eventually(lambda: store().get(key) == "done", WITHIN_S)
         return
-    # A server that a fault has killed may still be starting. The list is true even if the check is false, so
-    # only errors are retried.
+    # A server that a fault has killed may still be starting, so errors are retried. A false result must not be retried.
+    # It is therefore wrapped in a list, which `eventually` takes for true.
     [holds] = app.eventually(lambda: [checks[name]()], WITHIN_S)
     assert holds, f"the result of {name} is wrong"
 
@@ -139,7 +139,10 @@ def print_waits(runs: Sequence[ScenarioRun]) -> None:
 
 
 def main(name: str, mode: str) -> None:
-    """Explore one program: its correct version in the mode "twin", and otherwise the one with the bug."""
+    """Explore one program: its correct version in the mode "twin", and otherwise the one with the bug.
+
+    The mode "wait" also prints how long the exploration has waited for each new cluster.
+    """
     fixed = mode == "twin"
     runs: list[ScenarioRun] = []
 

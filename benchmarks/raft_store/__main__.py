@@ -87,6 +87,7 @@ def first_failure(
         return []
 
     def first_failed() -> Outcome | None:
+        # A run's ending is its verdict, and "no" means that a checker has found a violation.
         return next((outcome for outcome in outcomes() if outcome.ending == "no"), None)
 
     exit_code, mean_load = hunt_until(flags, env, folder, lambda: first_failed() is not None)
@@ -112,7 +113,8 @@ def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
     cells = []
     for store in (bug, CORRECT):
         folder, env = _prepare(f"{bug}-s{seed}-directed-{store}", store)
-        (folder / "pytest.ini").write_text("[pytest]\ncrosswind_rate = 300\n")  # it also keeps the run here
+        # This file sets the rate. It also marks the folder as the project's root, so that the run is saved there.
+        (folder / "pytest.ini").write_text("[pytest]\ncrosswind_rate = 300\n")
         flags = [SYSTEM, *DIRECTED_FLAGS, *DIRECTED[bug].split(), f"--seed={seed}"]
         began_s = time.monotonic()
         with (folder / "output.log").open("wb") as log:

@@ -124,8 +124,9 @@ def judging(source_run: Run, operations: int, folder: Path) -> Iterator[Row]:
     shutil.unpack_archive(folder / "earlier.tar", old_checkout)
 
     command = ["crosswind", "judge", str(file), "--model=cas-register", "--budget=10m"]
-    measure(command, old_checkout)  # its first use compiles
-    # Python imports from the working directory first, so the folder selects the version.
+    # Python imports from the working directory first, so the folder selects the version. The old version runs once
+    # beforehand, because its first run includes compiling.
+    measure(command, old_checkout)
     current = measure(command, folder)
     old = measure(command, old_checkout)
     if current.code or old.code:

@@ -70,7 +70,13 @@ class Shard:
         self.apply(*record)
 
     def apply(self, kind: str, name: str, value: Any) -> None:
-        """Apply a record of the log. The value of a "finish" is the commit's timestamp, or 0 for an abort."""
+        """Apply a record of the log. `name` is the name of a transaction, and `value` depends on the kind of record.
+
+        state:   the shard's attributes, as a checkpoint has saved them
+        prepare: the transaction's part at this shard, with its writes
+        decide:  the coordinator's decision to commit, with the timestamp in "at"
+        finish:  the commit's timestamp, or 0 for an abort
+        """
         if kind == "state":
             vars(self).update(value)
             self.keys = sorted(self.versions)
@@ -91,7 +97,8 @@ class Shard:
     def checkpoint(self) -> None:
         """Drop old versions, and replace the log by the present state."""
         self.versions = {key: versions[-1:] for key, versions in self.versions.items()}
-        # Each key has one version left, [timestamp, value]. A snapshot older than the newest of them may lack one.
+        # Each key now has only its last version, [timestamp, value]. The horizon is the newest of these timestamps.
+        # A snapshot that is older than the horizon may need a version that was just dropped.
         self.horizon = max((versions[0][0] for versions in self.versions.values()), default=0)
         state = {name: vars(self)[name] for name in ("versions", "prepared", "decided", "horizon", "ceiling")}
         if self.bug == "forgets-decisions":
@@ -212,6 +219,7 @@ class Node:
             start = await self.call(oracle, "timestamp")
             for node, spans in spans_by_node.items():
                 rows |= await self.call(node, "read", spans, start)
+            # `evaluate` also stores each step's write in `rows`, from which the writes are taken below.
             results = [evaluate(rows, *step) for step in steps]
 
             written_keys = [key for operation, key, _ in steps if operation not in ("r", "scan")]
