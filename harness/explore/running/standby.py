@@ -55,8 +55,8 @@ def early_roles(given: object, system: object) -> list[str]:
     given: the argument of `start` from which `system` was made
     """
     description = Description.of(system)
-    # A constructor of the user's would run early too, so a class that has one rules out an early start. These are the
-    # roles that were given as classes, and the system itself if `start` has made it from a class.
+    # An early start would also run the constructors of the user's classes, so it is ruled out if any class has one.
+    # The classes to check are the roles that were given as classes, and the system itself if it was given as a class.
     classes = [part.kind for part in description.parts.values() if part.source is part.kind]
     if given is not system and description.kind is not SimpleNamespace:
         classes.append(description.kind)

@@ -64,7 +64,10 @@ class LastRound:
         return Round.ASSUMED + 1 if best_rank > 0 else Round.ASSUMED
 
     def take(self) -> Plan | None:
-        """Return the next trial, or None if the time for the rest is used up. A kind is the text of an assumption."""
+        """Return the next trial, or None if the time for this round is used up. The remaining trials are then dropped.
+
+        Trials with the same assumption form a kind, which is named by the text of that assumption.
+        """
         budget = self._budget
         waiting = self._waiting
         budget.end_trial()
@@ -91,12 +94,16 @@ class LastRound:
             self._endings[key] |= _ending(trial)
 
     def learn(self, plan: Plan, trial: Trial, *, differs: bool = False) -> None:
-        """Count a trial of this round. Unless it gets `is_assumed`, the source must record it like any other.
+        """Compare a trial of this round with the earlier trials that it was assumed to repeat.
+
+        Set `trial.is_assumed` if it has ended like them. If that stays False, the source must record the trial like any
+        other.
 
         differs: whether the program has reacted in another way than in the trial that this one was to repeat
         """
         del self._unfinished[plan.name]
-        # The trial is compared with those that had its fault and its name, or else with those that had either.
+        # Compare with the earlier trials that had the same fault at the same request. If there are none, compare with
+        # those on this link that had the same fault or the same request.
         exact_endings, *similar_endings = (self._endings[key] for key in _similarity_keys(trial))
         expected_endings = exact_endings or set().union(*similar_endings)
         ended_as_assumed = trial.outcome is Outcome.OK or _ending(trial) <= expected_endings

@@ -29,8 +29,8 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
     fresh: where the repetition runs, such as "on a fresh cluster"
     """
     trial = first.trial
-    # Repeat until an attempt counts. One that missed a deadline during a stall does not. Nor does one that passed on
-    # another course than planned, since it has not tried the same thing.
+    # Repeat until an attempt is conclusive. It is not if it missed a deadline during a stall of the machine, or if it
+    # passed but deviated from the plan, since it has then tested something else.
     for _ in range(_MAX_REPETITIONS):
         repetition = repeat()
         is_inconclusive = bool(repetition.stall_s) and repetition.is_late
@@ -43,7 +43,7 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
         )
         return first
 
-    # A difference that looks harmless, and so is only a guess, does not confirm a finding that is certain.
+    # A finding with `guess` is a difference in the stores that may be harmless. It cannot confirm a certain finding.
     first_finding = trial.finding
     repeated_finding = repetition.trial.finding
     is_weaker = first_finding and repeated_finding and repeated_finding.guess and not first_finding.guess

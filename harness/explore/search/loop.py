@@ -47,8 +47,9 @@ class TrialSearch:
         # A trial that a job is running may reveal trials of earlier rounds, so the last round must wait for it.
         if any(not plan.assumption for plan in self._plans_at_jobs):
             before = min(before, Round.ASSUMED)
-        # A new trial begins only if none waits for this process, and if a job is idle or no job is at work. A waiting
-        # trial is settled only once all jobs are idle, so that it has the machine to itself.
+        # An unsettled trial is one that this process must still run or confirm. It needs the machine to itself, so no
+        # new trial begins while one is waiting, and it runs only once all jobs are idle. A new trial also needs an idle
+        # job, unless no job is busy, as in a search without jobs.
         has_room = not self._unsettled and (jobs.has_room or not jobs.are_busy)
         source = self._queue.take(before) if has_room else None
         if source:

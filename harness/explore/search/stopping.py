@@ -72,7 +72,8 @@ class SampleBudget:
     def _can_run_all(self) -> bool:
         """Tell whether the whole round may still end within WHOLE_ROUND_S, and before the time limit.
 
-        The estimate is hopeful, so that one slow trial does not end a short round. Each trial corrects it.
+        The estimate is optimistic: it takes the quickest trial of each kind, so that one slow trial does not end a
+        short round. It is made again before each trial.
         """
         remaining_s = 0.0
         slowest_s = 0.0
