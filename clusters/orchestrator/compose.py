@@ -56,10 +56,12 @@ def container(slot: int, site: str) -> str:
 
 
 def environment(slot: int) -> dict[str, str]:
-    """Return the Compose variables of a slot, which is the number of a cluster: its names, subnets and published ports.
+    """Return the Compose variables that give a cluster its own names, subnets and published ports.
 
     All other variables are reset to their defaults. Only a run's plan may change them; the user's environment must
     have no effect.
+
+    slot: the number that tells this cluster from the others on the host
     """
     ports = ("MINIO_PORT", "MINIO_CONSOLE_PORT", "CP_AWS_PORT", "CP_GCP_PORT", "CP_AZURE_PORT")
     # .env.example lists every variable that a user may set. An empty value makes the Compose file use its default.

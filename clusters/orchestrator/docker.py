@@ -126,11 +126,13 @@ class DockerCluster(Observed, HasDisks):
         if self._up is not None:
             raise ClusterError("the cluster has already been started")
         engine = await asyncio.to_thread(Engine)
+        # A slot is the number that gives a cluster its own subnets and container names on this host.
         slot = slots.attach() if self._attach else await asyncio.to_thread(free_slot, engine)
         deployment = Deployment(engine, slot, self._data_dir, self.nodes, self.workers)
         self._up = deployment
         if self._disks:
-            # A disk fault may crash a node, so the disks and the containers must know of each other.
+            # A disk fault may crash a node, so the disks and the containers must know of each other. The disks call
+            # `look` to find out whether a node has exited.
             deployment.containers.disks = self._disks
             self._disks.look = deployment.containers.note_crash
         # These two are shared with the containers, which keep them up to date.
@@ -138,6 +140,8 @@ class DockerCluster(Observed, HasDisks):
         self.exits = deployment.containers.exits
 
         try:
+            # Start the supervisor that measures the host's lag. If this run owns the containers, the supervisor also
+            # removes them if this process is killed.
             await deployment.watch_host(own=not self._attach)
             if self._attach:
                 await self._take_over(deployment)

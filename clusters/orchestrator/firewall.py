@@ -42,6 +42,8 @@ class Firewall:
 
         The chain counts the bytes from every other site, and has the cuts that are active. It replaces any rules that
         an earlier run has left.
+
+        condition: the state of the site's container, which includes its pid
         """
         async with self._locks[site]:
             self._conditions[site] = condition
@@ -155,7 +157,8 @@ class Firewall:
         if condition is None:
             return ""
         try:
-            if _at_hand(condition):  # Then nsenter can be used in place of the Docker API.
+            # Use nsenter if the container runs on this host and we may enter it, and otherwise the Docker API.
+            if _at_hand(condition):
                 return await _on_host(site, condition.pid, argv, text)
             return await self._in_container(site, argv, text)
         except ClusterError:

@@ -154,8 +154,10 @@ class LocalCluster(Observed, Supervised):
         All nodes are paused during the copy. Otherwise a node could commit entries that are missing from the copies
         of other nodes' logs, and a correct system would appear to have a bug.
         """
+        # After a failure of the cluster itself, the nodes have ended at different times, so their logs would suggest
+        # a bug that is not there.
         if self._supervision is not None and self._failure.done():
-            return  # The nodes have ended at different times, so their logs would suggest a bug that is not there.
+            return
         nodes = [*self.nodes, *self.workers]
         metrics = dict(zip(nodes, await asyncio.gather(*map(self.metrics, nodes)), strict=True))
         names = [*nodes, *self.services]

@@ -190,8 +190,9 @@ class SimCluster(Harms):
         for node in self._nodes.values():
             node.close()
 
-        # Some bugs of the state machine need more entries than a run has. So after some runs that ended regularly,
-        # one node that has applied all entries gets many more. `told` is the highest index that any node has applied.
+        # Some bugs of the state machine show only after more entries than a run has. So for one seed in
+        # LONG_LIFE_EVERY, `lives_on` applies many more entries to a copy of one node's state machine. That node must be
+        # up to date: `told` is the highest index that any node has applied.
         has_just_completed = not (was_stopped or self.loop.is_halted)
         if self.watching is not None and self.seed % LONG_LIFE_EVERY == 0 and has_just_completed:
             for node in self._nodes.values():

@@ -197,7 +197,7 @@ class SimDisk:
     def restart_problem(self) -> str:
         """Return what would go wrong if the node restarted now, or "" if nothing would.
 
-        This applies when a new snapshot exists beside the old log.
+        Call this at the moment when a new snapshot file exists, but the log has not yet been shortened.
         """
         snapshot = self.snapshot
         assert snapshot is not None
@@ -215,6 +215,7 @@ class SimDisk:
         except Exception as error:  # Any exception would end the node.
             return f"it would end with: {error}"
 
+        # After the restart, both copies must have the same term and vote, and must fit the snapshot.
         if in_memory.state != on_disk.state:
             return f"its disk would have {on_disk.state}, not {in_memory.state}"
         for log, label in ((in_memory.log, "its log"), (on_disk.log, "the log on its disk")):
@@ -279,7 +280,7 @@ class SimDisk:
         return self._lose_unsynced_frames()
 
     def _lose_unsynced_frames(self) -> int:
-        """Cut the log at a random byte of its unsynced frames. Return the size of the frames that are lost."""
+        """Lose a random number of the last unsynced frames, and leave a torn write. Return the lost frames' size."""
         unsynced_count = len(self.frames[self.synced :])
         surviving_count = self._draws.below(unsynced_count + 1) if unsynced_count else 0
         first_lost = self.synced + surviving_count
@@ -354,6 +355,8 @@ class SimDisk:
         self._loop.at(self._loop.now_ns + self._draw_sync_ns(), self._end_sync, self._boot, batch)
 
     def _end_sync(self, boot: int, batch: _Batch) -> None:
+        """Finish a sync: report its records as durable, or report its failure. Begin the next sync if writes wait."""
+        # A sync that began before a crash belongs to an earlier process, and is ignored.
         if boot != self._boot:
             return
         assert self._on_synced

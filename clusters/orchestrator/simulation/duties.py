@@ -122,13 +122,13 @@ class Duties:
         }
 
     def begins(self, src: str, message: Message) -> None:
-        """Note a message before the node handles it."""
+        """Note a message before the node handles it, and check that the sender's earlier requests were answered."""
         core = self._observe_core()
         if core is None:
             return
         now_ns = self._node.local_ns()
-        # A reply may wait until the node's writes are synced. If all are synced, and no message waits to be sent,
-        # then all earlier requests must have their replies. A mark is a position in the sequence of writes.
+        # A node may delay a reply until its writes are synced. A mark is a position in the sequence of its writes, so
+        # `durable_mark >= mark` means that all are synced. If no message waits to be sent either, no reply may be owed.
         owes_reply = self._unanswered_since_ns.get(src)
         if owes_reply and core.durable_mark >= core.mark and not self._holds_messages(core):
             self._report("unanswered", f"did not answer a message of {src}, though its disk has everything")
@@ -205,7 +205,7 @@ class Duties:
                     f" though {peer} installs the snapshot up to entry {follower.installing_index} and needs them next",
                 )
 
-        # If no follower needs older entries, the node may keep only a few that the snapshot contains.
+        # Check that the log was shortened. This is skipped while a follower is behind, because it may need old entries.
         if any(follower.acknowledged < index for follower in self._followers.values()):
             return
         # The log starts after `base_index`. Entries may go once they are in the snapshot, durable and committed.
@@ -294,7 +294,7 @@ class Duties:
             self._election_reset_ns = now_ns
 
         is_leader = core.state is State.LEADER
-        # A leader sends nothing before its term is durable. Its event log says when that is.
+        # An elected node acts as the leader only once its term is durable. `led_since_ns` is set from then on.
         acts_as_leader = is_leader and self._node.led_since_ns is not None
         if is_leader:
             self._election_reset_ns = now_ns

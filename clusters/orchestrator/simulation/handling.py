@@ -77,12 +77,14 @@ class Handling:
         self._election_due_before_ns = None
 
         if isinstance(message, AppendEntriesReply):
+            # Record what a follower confirms to this leader. A tenure is the node's leadership of one term.
             if message.term == core.current_term and core.state is State.LEADER:
                 tenure = self._tenure_of(message.term)
                 tenure.confirmed[src] = max(message.round, tenure.confirmed.get(src, 0))
                 if message.success:
                     tenure.acknowledged[src] = max(message.match_index, tenure.acknowledged.get(src, 0))
         elif isinstance(message, RequestVote):
+            # A request for a vote may postpone the node's own election only if the node grants it.
             if core.state is not State.LEADER:
                 self._election_due_before_ns = core.election_due_ns
             if message.pre_vote:
@@ -92,6 +94,7 @@ class Handling:
                 had_leader_so_far = self._must_refuse_pre_vote.get(election, True)
                 self._must_refuse_pre_vote[election] = had_leader_so_far and self._hears_leader(core)
         elif isinstance(message, (AppendEntries, InstallSnapshot)) and not is_stale:
+            # The node hears from a current leader. Record when, and the newest read round of that leader.
             self._leader_heard = self._node.boot, self._node.local_ns()
             if isinstance(message, AppendEntries):
                 leadership = src, message.term
@@ -103,6 +106,7 @@ class Handling:
         if core is None:
             return
         term = core.current_term
+        # A newer term must be adopted, except that of a pre-vote, which no node may have entered yet.
         if message.term > term and not _is_hypothetical(message):
             self._report("term-ignored", f"it stays in term {term} after a message of term {message.term}")
 

@@ -120,19 +120,19 @@ def drawn(seed: int, nodes: Sequence[str]) -> Knobs:
 
 
 def from_json(said: Any) -> Knobs:
-    """Read the knobs from `said`, a value that Knobs.to_json returned. Raises KnobError."""
+    """Return the knobs that `Knobs.to_json` has saved. `said` is that JSON value. Raises KnobError if it is invalid."""
     if not isinstance(said, Mapping) or not set(said) <= set(_DEFAULTS):
         raise KnobError(f"knobs are {said!r}; expected an object with some of {', '.join(_DEFAULTS)}")
-    values = {name: tuple(value) if isinstance(value, list) else value for name, value in said.items()}
-    for name, value in values.items():
+    knob_values = {name: tuple(value) if isinstance(value, list) else value for name, value in said.items()}
+    for name, value in knob_values.items():
         if not _has_type_of(value, _DEFAULTS[name]):
             raise KnobError(f"knob {name} is {said[name]!r}; expected a value such as {_DEFAULTS[name]!r}")
         if not _is_in_range(name, value):
             raise KnobError(f"knob {name} is {said[name]!r}, which is out of range")
-    if not values:  # An empty object asks for today's defaults.
+    if not knob_values:  # An empty object asks for today's defaults.
         return Knobs()
     # Saved knobs that lack `shares_silence` are older than that feature, so they must replay with it turned off.
-    arguments: Any = {"shares_silence": False} | values
+    arguments: Any = {"shares_silence": False} | knob_values
     return Knobs(**arguments)
 
 

@@ -23,17 +23,17 @@ class Claims:
     def __init__(self, node: Watched, watching: Watching) -> None:
         self._node = node
         self._watching = watching
-        # What the node's outstanding replies must say, by (leader, term, index of the previous entry). The first has
-        # the last entry to acknowledge for each message that the node must accept. The second has the conflict hint
-        # for each message that it must refuse.
+        # These two say what the node's outstanding replies must contain, by (leader, term, previous entry's index).
+        # For each message that the node must accept: the last entry that it must acknowledge.
         self._expected_acknowledgements: dict[tuple[str, int, int], list[int]] = {}
+        # For each message that the node must refuse: the conflict hint that it must give.
         self._expected_hints: dict[tuple[str, int, int], list[Hint]] = {}
         # Whether the message that is being handled must be accepted.
         self._must_accept = False
-        # A ballot is one round of asking for votes or pre-votes. `_log_ends` maps its (term, whether for pre-votes) to
-        # the log's last (term, index) at each such ballot. All are kept, because the messages of a ballot may wait
-        # for the disk until the next ballot has begun.
+        # The node's latest ballot, which is one round of asking for votes or pre-votes.
         self._ballot: Ballot | None = None
+        # {(term, is a pre-vote): the (term, index) of the log's last entry at each such ballot}. Earlier ballots are
+        # kept, because their messages may wait for the disk until the next ballot has begun.
         self._log_ends: dict[tuple[int, bool], list[tuple[int, int]]] = {}
         # (index, term) of the last entry that the node considers durable.
         self._durable: tuple[int, int | None] = 0, None
@@ -102,6 +102,7 @@ class Claims:
             log_ends = self._log_ends.setdefault((core.ballot.term, core.ballot.pre_vote), [])
             log_ends.append((core.log.last_term, core.log.last_index))
 
+        # Whenever the last entry that the node considers durable changes, check that its disk really holds that entry.
         index = core.durable_index
         term = core.log.term_at(index)
         if (index, term) != self._durable:

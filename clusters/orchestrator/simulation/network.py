@@ -116,7 +116,7 @@ class Network:
         Messages on one link arrive in order, unless a fault reorders them.
         kind: the message's type, for faults that hold back only some types
         """
-        # This runs for every message, so it calls `link` only to create one.
+        # This runs for every message, so it saves the call of `self.link` if the link exists already.
         link = self._links.get((src, dst)) or self.link(src, dst)
         now_ns = self._loop.now_ns
         link.number += 1  # This counts the link's random draws.
@@ -141,6 +141,7 @@ class Network:
             deviation = ((random_bits >> 16) & _MASK16) - SCALE // 2
             delay_ns += extra_ns + deviation * jitter_ns // (SCALE // 2)
 
+        # `harmed` means that a packet fault is active: loss, corruption, duplication, reordering or a rate limit.
         if link.harmed:
             was_lost_or_reordered = self._apply_packet_faults(link, delay_ns, size_bytes, deliver, args)
             if was_lost_or_reordered:
@@ -150,7 +151,7 @@ class Network:
         traffic.passed_messages += 1
         traffic.passed_bytes += size_bytes
         link.passed_ns = now_ns
-        # A message does not overtake the one before it.
+        # A message does not overtake the one before it, which arrives at `free_ns`.
         link.free_ns = max(now_ns + delay_ns, link.free_ns)
         self._loop.at(link.free_ns, deliver, *args)
 

@@ -91,7 +91,12 @@ class World(Protocol):
 
 
 class SimNode:
-    """A simulated node. `events` holds the event log of each boot, if the cluster keeps event logs."""
+    """A simulated node. `events` holds the event log of each boot, if the cluster keeps event logs.
+
+    world:  the cluster
+    number: the node's index in the cluster
+    knobs:  the settings of this run, such as timeouts, batch sizes and the drift of each node's clock
+    """
 
     def __init__(self, world: World, name: str, number: int, seed: int, knobs: Knobs) -> None:
         self.world = world
@@ -107,10 +112,12 @@ class SimNode:
         self._seed = seed
         self._knobs = knobs
 
+        # The rate of the node's clock relative to the loop's. A fault may change `_rate` from the usual one.
         self.usual_rate = 1.0 + (knobs.drift[number] if number < len(knobs.drift) else 0.0)
         self._rate = self.usual_rate
         # The time of the last change of the clock's rate, on the loop's clock and on the node's own.
         self._rate_changed_ns = self._rate_changed_local_ns = 0
+        # How late the timer may fire. One of these is drawn each time.
         self._lags_ns = [int(ms * MS) for ms in knobs.lag_samples_ms]
         self._draws = Draws(seed, "node", name)
 
@@ -304,7 +311,7 @@ class SimNode:
         def answer(response: Any) -> None:
             pending = self._unanswered.pop(number, None)
             if pending is None:
-                # The request has its answer already. That is no bug if a crash has answered it.
+                # The request has been answered before. Report that as a violation, unless a crash has answered it.
                 if checks is not None and self.replica is not None and self.boot == boot:
                     checks.object("answered-twice", f"answered the same {method} request twice")
                 return
@@ -358,7 +365,8 @@ class SimNode:
                 response = call_error(response.code, response.details, response.metadata)
             answer(response)
 
-        # It stays False during `submit`, so a refusal that comes at once counts as "not appended".
+        # Whether the command has entered the log. `submit` may refuse it and call `on_outcome` at once, while this is
+        # still False.
         was_appended = False
 
         def on_outcome(outcome: Outcome | ReadOutcome) -> None:

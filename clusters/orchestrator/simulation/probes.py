@@ -90,7 +90,8 @@ class Probes:
         self._was_up_to_date[election] = self._was_up_to_date.get(election, False) or is_up_to_date
         self._first_request_ns.setdefault(election, self._node.local_ns())
 
-        # A vote is owed only if every request so far had to be granted. Once None is stored, `setdefault` keeps it.
+        # The node owes its vote only if it had to grant every request so far. None records that it does not, and a
+        # later request cannot change that, because `setdefault` keeps the None.
         vote_key = candidate, request.term, self._node.boot
         is_free_to_vote = request.term > core.current_term or core.voted_for in (None, candidate)
         if request.term >= core.current_term and is_up_to_date and is_free_to_vote:
@@ -121,8 +122,8 @@ class Probes:
     def refuses(self, term: int, candidate: str) -> None:
         """Check that the node has a valid reason to refuse a vote.
 
-        The refusal may answer an older request than the last one, so it is not wrong by itself. But if the node owes
-        this candidate its vote, it must have cast a vote by now, unless its own log has grown since.
+        The refusal may answer an older request than the last one, so it is not wrong by itself. It is a violation if
+        the node owes this candidate its vote, has voted for nobody, and its log is still not ahead of the candidate's.
         """
         core = self._node.replica.node if self._node.replica is not None else None
         candidate_log_end = self._owed_votes.get((candidate, term, self._node.boot))
@@ -164,6 +165,7 @@ class Probes:
         if node.replica is None:
             return
         core = node.replica.node
+        # A tenure is one leadership. `_last_tenure` is None if the node did not lead when its timer last fired.
         tenure = node.boot, core.current_term
 
         if core.state is not State.LEADER:
@@ -197,6 +199,7 @@ class Probes:
         if ballot is None or ballot is previous_ballot or not ballot.pre_vote:
             return
 
+        # Report the drawn timeout to the cluster-wide checker.
         self._watching.waits(node.name, node.loop.now_ns, timeout_ns)
         if self._election_reset_ns is None:
             return

@@ -41,7 +41,10 @@ class SimStub:
         return call
 
     def _call(self, method: str, request: Any, *, timeout: float) -> asyncio.Future[Any]:
-        """Return a future of the response. Its exception is an AioRpcError, like gRPC's."""
+        """Send a request through the simulated network, and return a future of the response.
+
+        If the call fails or times out, the future's exception is an AioRpcError, like gRPC's.
+        """
         loop = self._loop
         network = self._network
         site = self._site
@@ -67,6 +70,7 @@ class SimStub:
                 answer.set_exception(call_error(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time"))
 
         loop.at(loop.now_ns + int(timeout * 1e9), on_timeout)
+        # When the request arrives, the network calls `node.serve(method, request, send_response)`.
         network.send(site, node.name, REQUEST_BYTES, "request", node.serve, method, request, send_response)
         return answer
 
