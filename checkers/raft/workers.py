@@ -63,8 +63,8 @@ def workers(history: History) -> Verdict:
             if worker in names:
                 checks.judge_stop(fault, worker)
 
-    # A new leader can know the workers' states only if the nodes share how long each worker was silent. If they do not,
-    # a healthy worker that is reported offline is only a warning.
+    # A new leader knows the workers' states only if the nodes tell each other how long each worker has sent no
+    # heartbeat. If the nodes lack that feature, a healthy worker that is reported offline is only a warning.
     offline_after_election = [anomaly for worker in names for anomaly in checks.caused_by_leaders(worker)]
     warnings = []
     if _shares_silence(history):
@@ -177,7 +177,8 @@ class _WorkerChecks:
             return True
 
         for fault in history.faults():
-            # A fault that only stops other processes does not keep the worker from reaching the next leader.
+            # `harms` names what a fault damages. A fault that only stops other processes, perhaps with the loss of
+            # their unsynced data, does not keep the worker from reaching the next leader.
             only_stops_processes = fault.does.outage and _PROCESS_HARMS.issuperset(fault.does.harms)
             may_silence_worker = worker in fault.nodes or not only_stops_processes
             began_early_enough = fault.inject_ns <= at_ns - SILENCE_NS
@@ -198,15 +199,15 @@ class _WorkerChecks:
             self.unnoticed += 1
             return
 
-        # A heartbeat may still be on its way when the worker stops. So if it is reported offline at once, only a
-        # return after the time limit counts.
+        # A heartbeat may still be on its way when the worker stops. If the worker was reported offline within
+        # SILENCE_NS of the stop, that heartbeat may bring it back online. So only reports after the time limit count.
         was_offline_at_once = since_offline[0].time_ns <= since_ns + SILENCE_NS
         online_positions = [
             position
             for position, report in enumerate(since_offline)
             if report.is_online and (not was_offline_at_once or report.time_ns > since_ns + BOUND_NS)
         ]
-        # Position 0 is the first report of being offline.
+        # Position 0 is the first report of being offline, so the tolerated responses have the positions right after it.
         if online_positions and online_positions[-1] > _TOLERATED_ONLINE_REPORTS:
             at_ns = since_offline[online_positions[0]].time_ns
             message = f"{worker} was reported offline and then online again, although it was still stopped"
@@ -265,8 +266,9 @@ class _WorkerChecks:
             for fault in self._history.faults()
             if name in fault.nodes and fault.healed_ns is not None
         ]
-        # The time counts from when the worker was first reported offline, or from its last heal if that is later. The
-        # list runs backwards in time, and the 0 is there because max() needs a second argument.
+        # The time counts from the start of the final stretch of offline reports, which is the last item of
+        # `offline_states`, or from the worker's last heal if that is later. The 0 is there because max() needs a
+        # second argument.
         since_ns = max(offline_states[-1]["time_ns"], *heal_times, 0)
         took = seconds(last["time_ns"] - since_ns)
         description = f"at the end {last['node']} reported {name} as {last['workers'].get(name, 'unknown')}"

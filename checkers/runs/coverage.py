@@ -69,6 +69,7 @@ def coverage(history: History) -> Verdict:
     fault_counts = Counter(fault.word for fault in faults)
     conditions = _describe_conditions(history, faults)
 
+    # The reasons why the final state is unknown: the system did not settle, or final reads were not answered.
     unverified_end = list(_unverified_end(history))
     # If several workloads share the run, `workload_coverage` counts the operations of each instead.
     too_few = [] if workloads_of(history) else list(_too_few(invoked, ok, history))
@@ -80,8 +81,8 @@ def coverage(history: History) -> Verdict:
             reasons[0] += f"; {slow_hint}"
 
     no_effect = [*_no_effect(history, faults), *unproven_pairs(history)]
-    # If no maintenance action in the background succeeded, they had no effect. If only some never did, that is only a
-    # warning.
+    # Maintenance actions in the background that never succeeded count as having had no effect, if no action succeeded
+    # at all. If any action did, they only get a warning below.
     has_background_actions = background_actions(history) > 0
     if not has_background_actions:
         no_effect += untested_in_background(history)
@@ -93,7 +94,7 @@ def coverage(history: History) -> Verdict:
 
     vacuous = [*refuted(history), *unproven_upgrades(history, faults, calls), *too_few]
     warnings = []
-    # A run of a hunt may skip some faults, provided that at least one fault was proven.
+    # A hunt (a series of runs) may allow one run to skip some faults, provided that at least one fault was proven.
     may_skip_faults = proven_count and history.facts.get("back_to_back", {}).get("may_skip")
     if may_skip_faults:
         warnings += no_effect
@@ -241,9 +242,10 @@ def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
             yield f"{SWARM} was planned, but none of its {len(faults)} faults shows proof that it took effect"
         return
 
-    # The nodes of a user's system may have no traffic during a fault, so one proven fault of each kind is enough there.
-    # The same holds for routine work that harms nothing. But where a user's own commands prove faults (user-defined
-    # faults, or a cluster that was already running), every fault must be proven.
+    # Normally each fault must be proven. One proven fault of each kind is enough in two cases: in a user's system,
+    # whose nodes may have no traffic during a fault, and for routine work that damages nothing. The first case excludes
+    # a cluster that was already running, and both exclude user-defined faults, because the user's own commands prove
+    # those faults.
     proven_kinds = {fault.word for fault in faults if fault.took_effect}
     proven_kinds -= set(history.facts.get("own_faults", ()))
     may_be_quiet = "system" in history.facts and history.facts.get("cluster") != "running"

@@ -78,8 +78,8 @@ class Commits:
     def missed_by(self, read: Any) -> dict[str, Any] | None:
         """Check the result of a final read, which has one micro-operation, against the committed transactions.
 
-        Return None if it shows them all. Otherwise return a dict such as {"writer": 12, "what": "lacks 3 in x"}, with
-        the index of a transaction that the read misses.
+        Return None if the read reflects them all. Otherwise return a dict such as
+        {"writer": 12, "what": "lacks 3 in x"}, where "writer" is the index of a transaction that the read misses.
         """
         # The target is a key, or the bounds [low, high] of a range of rows.
         ((_, target, result),) = read

@@ -64,8 +64,8 @@ def observed(history: History) -> list[Leadership]:
         for node, term in poll.claims.items():
             # A node that has never led counts as one whose last claim is long ago.
             claimed_ns, claimed_term = last_claims.get(node, (poll.time_ns - QUIET_NS, None))
-            # A node gets a new term only after it has denied being the leader.
             is_recent = poll.time_ns - claimed_ns < QUIET_NS
+            # A node gets a new term only after it has denied being the leader.
             never_stepped_down = term == claimed_term
             # In a sharded system there are several leaders, so a node leads for as long as it does not step down.
             still_leads = node in current_leaders or (never_stepped_down and sharded)
@@ -81,7 +81,8 @@ def observed(history: History) -> list[Leadership]:
                 ):
                     winners.add(node)
                 elif not is_recent and not never_stepped_down:
-                    continue  # the claim does not count, so it must not make the node's next claim look recent
+                    # The claim does not count. It is not recorded, since the node's next claim would then look recent.
+                    continue
             last_claims[node] = poll.time_ns, term
 
         for node, term in poll.claims.items():
@@ -119,7 +120,8 @@ def _takes_over(
         # This may be a deposed leader that has just been resumed, so its claim needs the strongest evidence.
         return all(unopposed) and not any(denied)
 
-    # These are the three cases in the module's docstring. `unopposed[-1]` matters if no further poll follows.
+    # The result combines the three cases in the module's docstring, in their order. If no further poll follows,
+    # `unopposed[1:]` is empty, and `unopposed[-1]` then requires the current poll to be unopposed.
     outlasts_leaders = unopposed[-1] and all(unopposed[1:]) and not any(denied)
     is_fresh_claim = not is_recent and not any(denied[:2])  # in this poll and in the next
     return all(unopposed) or outlasts_leaders or is_fresh_claim

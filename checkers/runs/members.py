@@ -23,7 +23,7 @@ def members(history: History) -> Verdict:
     anomalies = []
     unknown = []
 
-    # Each item is a recorded disagreement, and the words for the event after which it was seen.
+    # Each item is a recorded disagreement, and a phrase for the message that names the event which it followed.
     disagreements = []
     for fault in changes:
         if recorded := fault.evidence.get("disagreements"):
@@ -39,6 +39,7 @@ def members(history: History) -> Verdict:
         views = {node: listed for node, listed in final_poll["members"].items() if listed is not None}
         if len(set(map(tuple, views.values()))) > 1:
             disagreements.append((final_poll | {"members": views}, "the last fault"))
+        # The final poll asks only nodes that answered before a change, so a silent node makes the result unknown.
         if silent := " and ".join(node for node in final_poll["members"] if node not in views):
             unknown.append(f"{silent} listed the members before a change, but not at the end of the run")
 

@@ -52,6 +52,9 @@ def _missing_proof(
     pair:        the plan. "node" is the node to hit, if any. "on" is "same" if both faults must hit it; otherwise only
                  the second must. "when" is "during" if the second must begin while the first is in force
     recovery_ns: how long a node counts as recovering after a heal
+
+    Each fault is one "half" of the pair. Its injection lasts from `inject_ns` to `injected_ns`, and its heal from
+    `heal_ns` to `healed_ns`. Its `word` is its name in a plan, such as "kill:api".
     """
     for half in (first, second):
         if not half.took_effect:

@@ -49,7 +49,8 @@ def progress(history: History) -> Verdict:
         changes = [leadership for leadership in leaderships if leadership.time_ns > leaderships[0].time_ns]
         summary += f"; the leader changed {count(len(changes), 'time')}"
 
-    # A roll call asks each node after the faults. Without one, it is known only whether any operation succeeded.
+    # A roll call asks each node after the faults, so `_stuck` can check every node. Without one, it is known only
+    # whether any operation succeeded.
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
 
     vacuous = [] if calls.functions("ok") else ["no operation succeeded"]
@@ -131,6 +132,7 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
 
     anomalies = []
     unknown = []
+    # `roll_call["stuck"]` has the nodes that never answered as before, each with its last attempt.
     for node, last_attempt in sorted(roll_call["stuck"].items()):
         if node in excused_nodes:
             continue
@@ -220,6 +222,7 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
         else:
             earlier_leaders = [earlier.node for earlier in leaderships if earlier.time_ns <= fault.inject_ns]
             leaders = earlier_leaders[-1:]
+        # `deposes` means that this kind of fault is expected to remove a leader that it hits.
         if fault.does.deposes and set(leaders) & set(fault.nodes):
             if any(later.time_ns > fault.inject_ns and later.node not in leaders for later in leaderships):
                 return  # one takeover is enough

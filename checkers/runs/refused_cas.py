@@ -153,7 +153,8 @@ def _record_success(register: _Register, call: Call, completion: Op) -> Iterator
     Yield the earlier failed compare-and-sets whose expected value this operation still found in the register.
     """
     began_ns = call.invoke.time_ns
-    # A read has its value in the completion. A cas has the pair (expected value, new value).
+    # A read has its value in the completion, and an update in the invocation. That of a cas is the pair (expected
+    # value, new value). `old_value` matters only for a read or a cas, since only these show what the register held.
     value = completion.value[1] if completion.f == "read" else call.invoke.value[1]
     old_value, new_value = value if completion.f == "cas" else (value, value)
     if completion.f == "delete":
@@ -180,7 +181,8 @@ def _record_success(register: _Register, call: Call, completion: Op) -> Iterator
     ):
         register.unknown_write_ns = None
 
-    # A delete starts afresh even if the value was nil already, since other writes may have come in between.
+    # `shown_by` and the refusals belong to the old value, so a new value resets them. A delete does so even if the
+    # value was nil already, since other writes may have come in between.
     if new_value != register.value or completion.f == "delete":
         register.value = new_value
         register.shown_by = call

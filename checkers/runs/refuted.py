@@ -100,6 +100,7 @@ def _silent_until_ns(span: Mapping[str, Any], faults: Sequence[FaultWindow]) -> 
     If another fault could have restarted these nodes earlier, return that time instead. Maintenance actions are
     ignored, since they restart only nodes that no fault has paused or stopped.
     """
+    # Maintenance actions are the faults without `harms`. A fault or a span without an end lasts for ever.
     restarts_ns = [
         other.inject_ns
         for other in faults
@@ -108,7 +109,6 @@ def _silent_until_ns(span: Mapping[str, Any], faults: Sequence[FaultWindow]) -> 
         and set(other.nodes) & set(span["nodes"])
         and other.does.restarts
         and other.does.harms
-        # Maintenance actions are the faults without `harms`. A span without an end lasts for ever.
     ]
     return float(min([span.get("until_ns") or math.inf, *restarts_ns]))
 
@@ -120,6 +120,8 @@ def _served_meanwhile(
 
     If clients follow redirects, any node may have served them. Their operations then count only if the fault hit all
     nodes.
+
+    span: the period in which the fault should have kept `span["nodes"]` from answering
     """
     from crosswind.checkers.online.stored import table_of  # with numpy
 

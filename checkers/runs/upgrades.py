@@ -94,7 +94,8 @@ def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: 
     mixed_spans = [
         (start, end) for start, end in fault_free if any(since <= start < until for since, until in mixed)
     ]
-    # The first part of each period is skipped, since the system is still recovering from the last fault then.
+    # `kinds_within` counts the calls in some periods by function, outcome and node. The first part of each period is
+    # skipped, since the system is still recovering from the last fault then.
     mixed_calls = calls.kinds_within(mixed_spans, skip=RECOVERY)
     baselines = {
         "before the upgrade": [(start, end) for start, end in fault_free if start < first_mixed_ns],

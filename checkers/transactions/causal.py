@@ -178,8 +178,10 @@ class Causes:
         return chain
 
     def _path(self, view: Precedence) -> tuple[Precedence, ...]:
-        """Return the causal path from the source of the dependency `view` to the transaction that ran `view.read`.
+        """Return the causal path that explains a VIEW dependency.
 
+        Such a dependency orders one writer (its source) before another, because the source is in the causal past of a
+        read (`view.read`) that saw the other's write. The path leads from the source to the transaction of that read.
         Return an empty tuple if that transaction read directly from the source.
         """
         reader = self._facts.columns.transaction_of(view.read)

@@ -24,6 +24,8 @@ def worst_cycles(graph: Graph, stuck: Collection[int]) -> list[Cycle]:
     """Return a short cycle for each of the most severe kinds of anomaly among the nodes in `stuck`.
 
     Process and real-time dependencies are used only if the data dependencies alone form no cycle.
+
+    stuck: the nodes that a topological sort could not order
     """
     # `time` is a bit mask of the ordering relations that a cycle may use besides those of its shape.
     for time in (0, PROCESS, PROCESS | REALTIME):
@@ -70,7 +72,8 @@ def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -
 
     best: Cycle | None = None
     for node, successor, step in first_links:
-        # Together with the first step, the path back must be shorter than the best cycle so far.
+        # Together with the first step, the path back must be shorter than the best cycle so far. So one is subtracted
+        # for the first step, and one to make the cycle shorter.
         max_steps = len(best.steps) - 2 if best is not None else len(candidates)
         if max_steps < 1 or visits > _MAX_VISITS:
             break

@@ -162,10 +162,10 @@ class _Observer:
             self.report("non-repeatable-read", transaction, op, f"although it had read {before} before")
 
     def report_unwritten(self, transaction: int, op: int, version: int) -> None:
-        """Report a read of a value that no other transaction, committed or possibly committed, wrote.
+        """Report a read of a value that it cannot have got from another transaction that may have committed.
 
-        Either nobody wrote it, or only the reader itself did so later, or its writers failed. The last of these is no
-        anomaly if the model allows dirty reads.
+        There are three cases: nobody wrote the value, only the reader itself wrote it and did so later, or all other
+        writers failed. The third case is no anomaly if the model allows dirty reads.
         """
         value = self.value(version)
         key = self.key[op]
@@ -241,7 +241,8 @@ class _RegisterObserver(_Observer):
         if version == INITIAL:
             candidates.append(INITIAL)
         if not candidates:
-            candidates = writers  # a read of a later write will show up as a cycle
+            # Only writers that began after the reader returned are left. Such a read will show up as a cycle.
+            candidates = writers
         if not candidates:
             self.report_unwritten(transaction, op, version)
             return
@@ -330,6 +331,7 @@ class _ListObserver(_Observer):
                 self.report_unrepeatable(transaction, op, listed_values(self.columns, previous))
             last_reads[key] = elements
 
+            # The part of the list before the transaction's own first append is the version that it read from others.
             from_others = elements[: elements.index(own_appends[0])] if own_appends else elements
             self._read(transaction, op, from_others)
 
@@ -348,7 +350,8 @@ class _ListObserver(_Observer):
             )
             self._report_incompatible(transaction, op, text, other)
         elif op != longest_op:
-            return True  # it is a prefix of the longest read, whose elements are checked
+            # This read is a prefix of the longest read. Its elements are checked when that read has its turn.
+            return True
 
         for version in elements:
             if version not in self.appender:
@@ -419,7 +422,8 @@ class _ListObserver(_Observer):
             self.record_read(transaction, op, INITIAL)
             return
 
-        # The read must not show what its own transaction appends only later. Reads have the version -1.
+        # The read must not show an element that its own transaction appends only later. The test `version >= 0` leaves
+        # out the later reads, which have the version -1.
         key = self.key[op]
         later_versions = [
             self.version[i] for i in range(op + 1, self.first[transaction + 1]) if self.key[i] == key
@@ -507,8 +511,8 @@ def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Prec
 def views(facts: Facts) -> Iterator[Precedence]:
     """Yield the dependencies between writers that a model with atomic views implies.
 
-    Suppose a transaction reads a write of transaction A, and reads key k from transaction B. If A also wrote k, then A
-    comes before B. If B is INITIAL, the transaction read the initial value of k, and so missed A's write.
+    Suppose that a transaction reads some write of transaction A, and reads key k from transaction B. If A also wrote k,
+    then A comes before B. If B is INITIAL, that is impossible: the reader has missed A's write of k.
     """
     if not facts.model.includes("monotonic-atomic-view"):
         return

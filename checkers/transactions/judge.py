@@ -97,7 +97,8 @@ class _TransactionJudge:
 
         facts = observe(self.columns, self.model)
         if facts.unknown:
-            # The reads of a list cannot be tied to single appends. These two kinds of anomaly hold all the same.
+            # The reads of a list cannot be tied to single appends. A read of a value that nobody wrote (garbage-read),
+            # or that only a failed transaction wrote (G1a), is an anomaly all the same.
             self.outcome.found += [
                 anomaly for anomaly in facts.anomalies if anomaly.kind in ("garbage-read", "G1a")
             ]
@@ -107,7 +108,7 @@ class _TransactionJudge:
             return
 
         # A read is "unclear" if several transactions wrote its value. Only an intermediate read (G1b) depends on which
-        # of them it is assigned, so all other anomalies are certain.
+        # of them is taken as its writer, so all other anomalies are certain. Without unclear reads, G1b is certain too.
         certain = [anomaly for anomaly in facts.anomalies if anomaly.kind != "G1b"]
         if certain:
             self.outcome.found += certain if facts.unclear else facts.anomalies
@@ -149,7 +150,7 @@ class _TransactionJudge:
             if anomalies is None:
                 return  # the history is valid, or the search ran into a limit; `_judge` has recorded which
             if is_first:
-                # Before trying many more assignments, try a search that needs none.
+                # The likeliest assignment has failed. Before the others, try the search that assigns no writers.
                 if assignment_count > 1 and self._is_decided_serially(facts, anomalies):
                     return
                 first_anomalies = anomalies
@@ -195,6 +196,7 @@ class _TransactionJudge:
                 return None
 
         search = OrderSearch(facts, self.limits.left_s)
+        # `cycles` is empty if there is an order, and None if the time ran out.
         cycles = search.run()
         if cycles is None:
             self.outcome.unknown.append(
@@ -239,8 +241,8 @@ class _TransactionJudge:
         columns = self.columns
         # The search respects real time, so it needs the invocations. In a history without them, `invoked` is -1.
         lacks_real_time = min(columns.plain.invoked, default=0) < 0
-        # The order says nothing about which write each read saw. `verify` needs to know that for the models that are
-        # weaker than snapshot isolation, so it could not confirm the order for them.
+        # The search gives only an order, and not the write that each read saw. For models weaker than snapshot
+        # isolation, `verify` needs those writes, so it could not confirm the order.
         if not self.model.includes("snapshot-isolation") or lacks_real_time:
             return False
 
@@ -251,7 +253,7 @@ class _TransactionJudge:
             return True
 
         # If no serial order respects real time, that refutes strict serializability, but no weaker model. The search
-        # has no anomaly of its own to show, so this is reported only if there are `anomalies`.
+        # finds no cycle that could be shown, so the violation is reported only if `anomalies` can stand for it.
         if anomalies and decision.validity is Validity.NO and self.model == model_of("strict-serializable"):
             self.outcome.found += anomalies
             return True

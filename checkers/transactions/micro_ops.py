@@ -120,7 +120,8 @@ class _ColumnBuilder:
         assert source is not None  # a pair has at least one
         status = _STATUSES.get(source.type, INFO)
         if status != OK and invoke is not None and invoke.value is not None:
-            source = invoke  # the completion may lack what the client does not know
+            # The completion of a failed or crashed transaction may lack its micro-operations.
+            source = invoke
 
         for micro_op in _micro_ops(source, self.write):
             self._add_micro_op(source, micro_op, status)
@@ -128,15 +129,16 @@ class _ColumnBuilder:
             self._expect_same_micro_ops(invoke, source)
         self.first.append(len(self.f))
 
-        # An `info` completion is no return, since the transaction may still take effect. The columns have -1 for a
-        # missing invocation or completion.
+        # An `info` completion is no return, since the transaction may still take effect.
         has_returned = completion is not None and status != INFO
         timed_out = completion is not None and status == INFO
         self.rows["status"].append(status)
         self.rows["process"].append(self._session(source, timed_out=timed_out))
         self.process_names.append(source.process)
+        # "invoked" and "returned" are positions in the history, which give the real-time order.
         self.rows["invoked"].append(positions[id(invoke)] if invoke is not None else -1)
         self.rows["returned"].append(positions[id(completion)] if has_returned else NEVER)
+        # "index" and "completed" are the Op.index of the invocation and of the completion, which reports show.
         self.rows["index"].append(invoke.index if invoke is not None else -1)
         self.rows["completed"].append(completion.index if completion is not None else -1)
 

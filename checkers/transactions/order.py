@@ -118,8 +118,9 @@ class Graph:
         """Add an edge from `a` to `b`, which must not create a cycle, and restore the topological order."""
         place = self.place
         if place[a] > place[b]:
-            # Only nodes between the two have to move. Those that lead to `a` go before those that follow from `b`,
-            # and together they keep the places that they had.
+            # The new edge contradicts the order, in which `place` is each node's position. Only nodes between `b` and
+            # `a` have to move. Those that lead to `a` go before those that `b` leads to, and both groups together reuse
+            # the positions that they had.
             low = place[b]
             high = place[a]
             descendants = _reached(
@@ -181,7 +182,8 @@ class Graph:
         """Return the steps of the path from `a` to `b`, by following `came_from` backwards from `b`."""
         steps: list[Precedence] = []
         node = b
-        # A step into a point in time has no target. It gets the next transaction on the path.
+        # A step that leads to a point in time has the target -1. It is given the next transaction on the path instead,
+        # which `target` holds. The nodes below `self.moment` are those of transactions.
         target = -1
         while node != a:
             if node < self.moment:

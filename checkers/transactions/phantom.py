@@ -115,11 +115,13 @@ class _GroupJudge:
         while pending:
             fixed = pending.pop()
             with_guesses = self._judge(guesses | fixed)
+            # Without an anomaly, either this choice is valid or a limit was reached. Both end the search.
             if not with_guesses.found:
                 return with_guesses
             failure_to_report = failure_to_report or with_guesses
 
-            # If the fixed absences alone are valid, some guess may be wrong. Try both answers for one of them.
+            # If the fixed choices alone are valid, one of the guesses may be wrong. Fix one more absence, and try both
+            # of its explanations. If they are invalid, no guess can help, and this branch ends.
             without_guesses = self._judge(fixed)
             if without_guesses.unknown:
                 return without_guesses
@@ -223,8 +225,9 @@ class _GroupJudge:
         if snapshot_ns >= reader.invoke.time_ns:
             return reader.invoke.time_ns  # nothing shows that the read is stale
 
-        # If an absent row was removed only after the snapshot, the snapshot must be older than its insert too. The
-        # latest inserts come first, since each step back in time may affect the earlier rows.
+        # A row that the read lacks, and that was removed only after the snapshot, cannot have been inserted yet. So the
+        # snapshot is older than that insert too. The latest inserts come first, because each move of the snapshot to an
+        # earlier time may make this rule apply to rows that were inserted earlier.
         for row in sorted(possible_rows, key=lambda row: -_end_ns(inserts[row])):
             if row not in rows and row in removes and _end_ns(removes[row]) >= snapshot_ns:
                 snapshot_ns = min(snapshot_ns, _end_ns(inserts[row]))
@@ -245,14 +248,18 @@ class _GroupJudge:
         return judge_columns(columns, self._consistency, self._limits)
 
     def _on_registers(self, call: Call, absences: Mapping[_Absence, bool]) -> Iterator[list[str]]:
-        """Yield the transaction's micro-operations, translated to reads and writes of registers."""
+        """Yield the transaction's micro-operations, translated to reads and writes of registers.
+
+        Each row has two registers, such as "insert of row 3" and "removal of row 3". Both start with the value _MISSED,
+        and the transaction that inserts or removes the row writes _SEEN.
+        """
         # `target` is a row, or the bounds of a read. `value` has the rows that a read returned, or a move's new row.
         for position, (f, target, value) in enumerate(micros_of(call)):
             if f == "r" and call.type == "ok":
                 reads = []
                 for row in self._group.within(*target):
-                    # True if the row is absent because of its removal, and False if because it was not inserted yet.
-                    # None if the row was returned, or if its absence is to constrain nothing.
+                    # True means that the row is absent because it was removed, and False that it was not inserted yet.
+                    # None means that the row was returned, or that `absences` has no explanation for it.
                     saw_removal = absences.get((call.invoke.index, position, row))
                     if saw_removal or row in (value or ()):
                         reads.append(["r", f"{_INSERT}{row}", _SEEN])

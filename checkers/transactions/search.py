@@ -84,7 +84,8 @@ class OrderSearch:
 
         self.times = self._times() if facts.model.time == REALTIME else []
         self.graph = Graph(len(self.status), self.width, len(self.times))
-        # A transaction that had to see a write but read the initial value is an anomaly in any order.
+        # `views` yields the orders of writers that atomic views require. A step into INITIAL means that a transaction
+        # had to see a write, but read the initial value. That is an anomaly in any order.
         self.missed_write = next((step for step in views(facts) if step.target == INITIAL), None)
         self._link_all()
         self.hints = self._estimate_times()
@@ -265,6 +266,7 @@ class OrderSearch:
         for number, step in enumerate(clash.alternatives):
             if number not in refuted:
                 source_node, target_node = self.ends(step)
+                # A path back from the step's target to its source would close a cycle with the step.
                 path = self.graph.path(target_node, source_node)
                 if path is None:
                     possible.append(number)
@@ -275,7 +277,7 @@ class OrderSearch:
         if not possible:
             return self._failure(clash, refuted, levels)
 
-        # What real time suggests is tried first.
+        # First try the alternative that agrees best with the estimated times of the transactions.
         number = min(possible, key=lambda number: self._against_time(clash.alternatives[number]))
         step = clash.alternatives[number]
         if len(possible) == 1:  # the step is forced, and the refutations of the others are its proof
@@ -304,7 +306,8 @@ class OrderSearch:
                 steps.append(step._replace(since=(cases[number],)) if number >= 0 else step)
             return Cycle(tuple(steps), levels)
 
-        # If the last alternative's cycle is a plain one that starts with it, the other cases justify that step.
+        # If the last alternative's cycle is a plain cycle that starts with that alternative, it can be shown
+        # as the one cycle, with the other cases as the proof of its first step. Otherwise the proof is by cases.
         last_alternative, cycle = cases[-1]
         if cycle.cases or not cycle.steps[0].is_same_dependency(last_alternative):
             return Cycle((), levels, tuple(cases))
@@ -312,7 +315,8 @@ class OrderSearch:
 
     def _shortest(self, cycle: Cycle) -> list[Cycle]:
         """Return shorter cycles than `cycle` if the certain dependencies contain any; otherwise return [cycle]."""
-        # Two steps are the minimum. The attempt adds rw dependencies, which weaker models do not have to respect.
+        # No cycle has fewer than two steps. The attempt below adds rw dependencies, so it is skipped for the models
+        # that are weaker than snapshot isolation, which need not respect these.
         read_count = sum(map(len, self.facts.reads.values()))
         if (
             len(cycle.steps) == 2
@@ -345,7 +349,8 @@ class OrderSearch:
                 if read.writer == INITIAL:
                     yield step
                 elif path := self.graph.path(self.commit(read.writer), self.start(overwriter)):
-                    # That path proves the order of the two writes: the reverse order would close a cycle with it.
+                    # The path proves that the overwriter wrote later, because the reverse order of the two writes would
+                    # close a cycle with it. `since` keeps that proof for the message.
                     reversed_order = Precedence(overwriter, read.writer, WW, key)
                     yield step._replace(since=((reversed_order, Cycle((reversed_order, *path))),))
 
@@ -369,6 +374,7 @@ class OrderSearch:
 
     def _clash_on(self, key: int) -> Clash | None:
         """Return a Clash if the current order lets two writers of the key overlap, or lets a read miss a write."""
+        # `place` has each node's position in the current order.
         place = self.graph.place
         writers = self.in_order(key)
         if self.width == 2:

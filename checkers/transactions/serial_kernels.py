@@ -105,6 +105,8 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
                 if f[op] == WRITE:
                     # An append that no read shows fits anywhere after the list's longest read.
                     position = length[op] if length[op] >= 0 else max(full[k], new_length[k])
+                    # The transaction's first append to a list must wait until all other transactions' reads of the
+                    # list at this length are in the order.
                     reads_of_others = 0
                     if use[k] == _ONLY_READ and position <= full[k]:
                         reads_of_others = waiting_reads[offset[k] + position] - own_reads[k]

@@ -209,8 +209,9 @@ class _VersionOrder:
                 if missed is not None:
                     earliest_missed = min(earliest_missed, self.commit_index[missed])
 
-        # By key: how many of its writers a read must see, and how many writers of a list were yielded as causes.
+        # By key: how many of its writers a read must see.
         must_see: dict[int, int] = defaultdict(int)
+        # By key of a list: how many of its writers `causes` has yielded already. It does not yield them again.
         yielded: dict[int, int] = defaultdict(int)
 
         def causes(transaction: int) -> Iterator[int]:
@@ -231,7 +232,8 @@ class _VersionOrder:
                     unvisited += causes(cause)
                     for op in columns.micro_ops(cause):
                         key = columns.plain.key[op]
-                        # A cause that wrote the key must be seen, with all writers before it. One that did not adds 0.
+                        # If the cause wrote this key, reads must see its write and those of all earlier writers. If it
+                        # only read the key, the second argument is 0.
                         must_see[key] = max(must_see[key], self.writer_index.get((key, cause), -1) + 1)
             if any(read.seen < must_see[read.key] for read in reads[transaction]):
                 raise WrongOrderError(
@@ -257,7 +259,8 @@ class _VersionOrder:
                 continue
 
             seen = self._writers_seen(op, key, own_writes[key])
-            # The last writer that the read saw. There is none if `seen` is 0, or None for an impossible read.
+            # `seen` is the number of the key's writers that the read saw, or None if the read is impossible. `writer`
+            # is the last of them, if there is any.
             writer = self.writers[key][seen - 1] if seen else None
             commits_later = writer is not None and self.commit_index[writer] > self.commit_index[transaction]
             if seen is None or commits_later:
