@@ -82,7 +82,10 @@ def as_json(result: SearchResult) -> str:
 
 
 def as_junit(result: SearchResult) -> bytes:
-    """Return a test case for each finding, and one for the search, which passes only if that was complete."""
+    """Return JUnit XML with a test case for each finding.
+
+    One more test case stands for the search itself. It passes only if the search was complete and conclusive.
+    """
     root = Element("testsuites")
     title = visible(result.title)
     suite = SubElement(root, "testsuite", name=title, time=f"{result.seconds:.3f}")
@@ -118,7 +121,10 @@ def as_junit(result: SearchResult) -> bytes:
 
 
 def as_annotations(result: SearchResult, workspace: Path) -> Iterator[str]:
-    """Yield a workflow command for each cause. If GitHub would drop some, the last one lists these causes."""
+    """Yield a GitHub annotation, as a workflow command, for each cause of findings.
+
+    GitHub keeps only _MAX_ANNOTATIONS of each level. If there are more causes, the last annotation lists all the rest.
+    """
     for status, level in (("new", "error"), ("review", "warning")):
         causes = [cause for cause in result.causes if cause.status == status]
         annotated_count = len(causes) if len(causes) <= _MAX_ANNOTATIONS else _MAX_ANNOTATIONS - 1
@@ -167,7 +173,10 @@ def _names_and_differences(findings: Iterable[Listed]) -> list[str]:
 
 
 def step_summary(result: SearchResult) -> str:
-    """Return the summary as blocks of HTML, since Markdown has no meaning within these."""
+    """Return the text for GitHub's step summary.
+
+    GitHub renders it as Markdown. It consists of HTML blocks, so that characters such as * and _ are shown as they are.
+    """
 
     def block(tag: str, *lines: str) -> str:
         return f"<{tag}>{html.escape(_joined(lines), quote=False)}</{tag}>\n\n"

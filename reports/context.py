@@ -40,6 +40,7 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
 
     The span runs from the last operation that shows the data to the operation that misses it.
     """
+    # The calls that the anomaly names, in order of index. Without timestamps, there can be no time span.
     calls = calls_named(measured, anomaly) if measured.timed else []
     if anomaly.kind not in _LOSS_KINDS:
         # A stale read shows a loss too, if a crash came between the write and the read.
@@ -49,6 +50,7 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
     if not calls:
         return None
 
+    # The first call wrote the data, and the last one lacks it. Look for the last read between them that still had it.
     write = calls[0]
     lacking_call = calls[-1]
     last_read = None
@@ -67,7 +69,7 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
         return Loss(last_read.invoke.time_ns, end_ns, "last seen", written_ns=write.invoke.time_ns)
     # Without such a read, the span begins at the write.
     if lacking_call.invoke.f == write.invoke.f:
-        # An element that never leaves a queue has no operation that lacks it.
+        # The anomaly names only writes, as for an element that never left a queue. So the span lasts to the end.
         end_ns = measured.end_ns
     return Loss(write.invoke.time_ns, end_ns, "deleted" if write.invoke.f == "delete" else "written")
 
@@ -148,7 +150,7 @@ def faults_during(measured: Measured, loss: Loss) -> str:
         for fault in _overlapping(measured, written_ns, loss.end_ns)
         if fault_end_ns(measured, fault) < loss.start_ns
     ]
-    # `loss.since` says what proved last that the data was there, such as "last seen" or "written".
+    # `loss.since` names the last proof that the data was there, such as "last seen" or "written".
     since_proof = f"since it was {loss.since} at {measured.at(loss.start_ns)}"
     since_write = f"since it was written at {measured.at(written_ns)}"
     failover_text = _describe_failovers(measured, written_ns, loss.end_ns)

@@ -316,6 +316,8 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
     nodes_in_message = [node for node in measured.nodes if node in anomaly.message]
     nodes = list(dict.fromkeys(nodes_of_events + nodes_in_message))
 
+    # The rows are the anomaly's own operations and events. Add what came shortly before it: deletions of its log
+    # entry, and the last changes of its nodes and of the leaders, as far as there is room among the first rows.
     rows = rows_of(measured, anomaly)
     if time_ns is not None:
         rows = deletions(measured, anomaly, time_ns) + rows
@@ -323,7 +325,8 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
     # `_cited` keeps only the operations that the message names, since an anomaly may list many more.
     loss = loss_of(measured, verdict.checker, _cited(anomaly))
     if loss is not None and loss.since == "last seen":
-        # The last read with the data and the read without it tell more than the write, so they go first.
+        # The last read with the data and the read without it matter more than the write. So move the rows from before
+        # that last read to the end.
         rows.sort(key=lambda row: row.start_ns < loss.start_ns)
 
     rule = rule_of(verdict, anomaly)
@@ -364,8 +367,9 @@ def _blamed_crash(
     """Return the fault at a crash point that most plausibly caused an anomaly, or None."""
     if not any("point" in fault.evidence for fault in measured.faults):
         return None
+    # `points.blamed` chooses among the faults in a time span. With `lost`, it prefers the first restart over the last.
     if anomaly.kind == "stale-read":
-        # After a crash, a stale read means the loss of data that an earlier read had shown.
+        # After a crash, a stale read means that data which an earlier read had shown is lost. Find when it was lost.
         loss = loss_of(measured, "", replace(anomaly, kind="lost"))
     if loss is not None:
         return points.blamed(measured.faults, loss.start_ns, loss.end_ns, lost=True)
@@ -375,6 +379,7 @@ def _blamed_crash(
             return None
         return points.blamed(measured.faults, 0, measured.end_ns, lost=True)
 
+    # The anomaly is not a loss, so use the time span of its operations.
     calls = calls_named(measured, anomaly)
     times_ns = [time_ns, *(call.invoke.time_ns for call in calls)]
     times_ns += [call.completion.time_ns for call in calls if call.completion and call.type == "ok"]

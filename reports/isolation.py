@@ -37,6 +37,7 @@ def what_holds(history: History, verdict: Verdict) -> str:
         columns = to_columns(history, kind, verdict.evidence.get("initial"))
     except HistoryError:
         return ""
+    # `is_complete` is False if some stronger model could not be decided, and so may hold too.
     models, is_complete = strongest(
         columns, (anomaly.kind for anomaly in verdict.anomalies), Limits.of(_BUDGET_S)
     )

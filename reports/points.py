@@ -19,10 +19,13 @@ _MAX_ROWS = 500
 def blamed(faults: Sequence[FaultWindow], since_ns: int, until_ns: int, *, lost: bool) -> FaultWindow | None:
     """Return the fault that most plausibly caused an anomaly, if it is a crash at a crash point. Otherwise return None.
 
-    Among the restarts between the anomaly's operations, choose the one that hit the most nodes. If several did, choose
-    the first for lost data, and otherwise the last. Without such a restart, choose the last fault before the anomaly.
+    The candidates are the faults that restarted nodes within the anomaly's time span. Prefer the one that hit the most
+    nodes, then one whose heal had not begun before that span, and then, unless data was lost, one that has provably
+    taken effect. Among equals, choose the first for lost data, and otherwise the last. Without any candidate, choose
+    the last fault before the end of the span.
 
-    since_ns, until_ns: the time span of the anomaly's operations. lost: whether the anomaly is a loss of data
+    since_ns, until_ns: the time span of the anomaly's operations
+    lost:               whether the anomaly is a loss of data
     """
 
     def plausibility(fault: FaultWindow) -> tuple[int, bool, bool]:

@@ -124,11 +124,11 @@ def rows_of(measured: Measured, anomaly: Anomaly) -> list[Row]:
         }
         events = last_role_changes.values()
 
-    # If the anomaly has events, but none at its own time, they only show what led up to it.
-    is_own_event = not anomaly.events or any(
+    # If none of the anomaly's events is at the anomaly's time, they are shown as context (the kind "before").
+    is_at_anomaly_time = not anomaly.events or any(
         event.get("time_ns") == anomaly.time_ns for event in anomaly.events
     )
-    event_kind = "event" if is_own_event else "before"
+    event_kind = "event" if is_at_anomaly_time else "before"
     rows = [call_row(measured, call) for call in calls]
     rows += [_nemesis_row(measured, op) for op in measured.history.nemesis_ops if op.index in anomaly.ops]
     rows += [_event_row(measured, event, event_kind) for event in events]
@@ -173,11 +173,12 @@ def _calls(measured: Measured, anomaly: Anomaly) -> list[Call]:
         return named_calls
     indices = set(log_indices(anomaly))
     if anomaly.kind == "stale-answer":
-        # The answer shows the first of these entries. It lacks the others.
+        # The lowest index is the state from which the node answered. Only the later entries were missing.
         indices -= {min(indices, default=0)}
     if not indices:
         return []
 
+    # Match the applied log entries with the clients' writes, by a description that is the same for both.
     commands = {
         words.command(event)
         for event in measured.events

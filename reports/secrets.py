@@ -225,8 +225,11 @@ def _stars(secret: str) -> str:
 def _is_false_positive(match: re.Match[str]) -> bool:
     """Return whether a match of a secret pattern is a false positive.
 
-    This is the case if the name is ambiguous, and is followed by a number, a short value or a sentence.
-    It is also the case if the name is a part of the name of a finding or a case.
+    Our own texts can look like "name: secret". So a match is ignored if it lies in the name of a finding, such as
+    "serial:POST /new-password:users", or if its value follows a route ("POST /token: ") or is a count of trials.
+
+    A match is also ignored if its name is ambiguous, which means that it does not always denote a secret, and if its
+    value is a number, is short, or begins a sentence.
     """
     text = match.string
     # The last group of a pattern is the secret's value. Up to 300 characters before the match are its context.

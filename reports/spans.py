@@ -132,6 +132,7 @@ def _observed_role_spans(measured: Measured, node: str) -> list[Span]:
         elif at_ns in role_at:
             state = role_at[at_ns]
         elif state != "down" and at_ns not in while_paused:
+            # The node did not answer, so its role is unknown. If it is down or paused, it keeps its previous state.
             state = None
         if state is None:
             continue

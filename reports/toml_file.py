@@ -69,7 +69,8 @@ def _remedy(text: str, message: str) -> str:
     if line.startswith("```"):
         return "delete the lines with ```, which belong to Markdown"
 
-    # A text may rightly have such characters, so the nearest one is the likeliest cause.
+    # Look for a typographic quote, an unusual space or an invisible character. A string value may rightly contain one,
+    # so the one nearest to the error's column is the likeliest cause.
     for index in sorted(range(len(line)), key=lambda index: abs(index - column)):
         character = line[index]
         if remedy := _remedy_for_character(character):

@@ -77,8 +77,9 @@ class Baseline:
     def add(self, findings: Sequence[Finding]) -> list[str]:
         """Accept all differences of these findings. Return the names of the entries that are new or have grown.
 
-        A part is one difference of a finding. It is general if it does not depend on the action. An entry's `only`
-        lists the names of the parts that it accepts, and None there means that it accepts all.
+        A part is one difference of a finding, and `part.entry` is the name of the entry that accepts it. The new entry
+        applies everywhere (`only` is None) if the finding is general, which means that it looks harmless whichever
+        request causes it. Otherwise `only` lists the names of the findings to which the entry applies.
         """
 
         def widest_first(item: tuple[Part, bool]) -> tuple[bool, int, str]:
@@ -92,6 +93,7 @@ class Baseline:
             if self.accepts(part):
                 continue
             if part.entry not in self.entries:
+                # A finding whose name equals the entry's needs no `only`, which would just repeat that name.
                 holds_for_all = is_general or part.name == part.entry
                 self.entries[part.entry] = Accepted(part.sentence, only=None if holds_for_all else [])
             entry = self.entries[part.entry]

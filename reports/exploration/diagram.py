@@ -98,7 +98,8 @@ def _rows(messages: Sequence[Message], lanes: dict[str, int], hit_exchanges: set
                 y = _TOP + len(rows) * _ROW_HEIGHT
                 rows.append(_arrow(message, lanes, y, has_request=message.exchange in with_request))
             continue
-        # A hidden exchange is counted at its request, if it has one.
+        # The two messages of a hidden exchange may fall into different groups. To count the exchange only once, count
+        # it in the group of its request, if it has one.
         hidden = {
             message.exchange
             for message in group
@@ -165,7 +166,7 @@ def _arrow(message: Message, lanes: dict[str, int], y: int, *, has_request: bool
             # The request has its own arrow, so the outcome is enough here.
             _, _, text = text.rpartition(" -> ")
     elif message.side == "sent":
-        # This marks a moment between exchanges. Like "end", it gets no arrow below.
+        # The side "sent" marks the moment after a message that gets no reply. No arrow is drawn for it.
         text = "right after this message"
     when = f"{message.time_s:.3f} s"
     if message.protocol == DISK:

@@ -60,19 +60,21 @@ class _Conflict(NamedTuple):
 
 def statements_of(trial: Trial) -> list[Statement]:
     """Return the requests of a trial in order, without handshakes, repeated polls and calls to the application."""
+    # Only a trial of a race has steps. Each is an exchange (a request and its reply) that one of the actors made.
     actor_of_exchange = {step.exchange: step.actor for step in trial.steps}
     is_race = bool(actor_of_exchange)
     hit_messages = {message.exchange: message for message in trial.messages if message.fault}
     callers = {message.source for message in trial.messages}
-    # The last message of an exchange has both its name and its outcome.
+    # {exchange: its last message}. That message is the one whose label has both the name and the outcome.
     last_messages = {message.exchange: message for message in trial.messages if message.protocol != DISK}
 
     statements: list[Statement] = []
     application_calls: set[str] = set()
+    # Whether the client has begun to retry its call. This marks all statements from then on.
     in_retry = False
     for message in last_messages.values():
         name, _, outcome = message.label.partition(" -> ")
-        # The application is a role that makes requests of its own.
+        # The test's client calls the application, which can be told from a server because it makes requests itself.
         is_application_call = message.source == CLIENT and message.target in callers
         if is_application_call:
             # In a trial without a race, the same call after a fault is the client's retry.
@@ -120,7 +122,7 @@ def excerpt_of(trial: Trial) -> list[Statement]:
     statements = statements_of(trial)
     ranks = _ranks(trial, statements)
 
-    # Keep only two statements of a kind, since a loop must not crowd out the rest.
+    # Keep at most two statements with the same actor, text and rank, so that a loop does not crowd out the rest.
     counts = Counter[object]()
     for statement in statements:
         kind = statement.actor, statement.text, ranks.get(statement)
@@ -141,8 +143,11 @@ def excerpt_of(trial: Trial) -> list[Statement]:
 def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int]:
     """Return {statement: its rank} for the statements that are worth showing. A lower rank matters more.
 
-    0: the statement that a fault hit, or one of a conflict. 1: what explains these
-    2 to 4: writes, depending on their table. 4: commits. 5: reads of written tables, in a short trial
+    0:      the statement that a fault hit, or one of the three statements of a conflict (see _Conflict)
+    1:      the statements that explain these, and a job that was sent before its transaction committed
+    2 to 4: writes to the finding's first table (2), to its other tables (3), and to any other table (4)
+    4:      commits
+    5:      reads of data that the trial also writes, if the trial has only a few statements
     """
     ranks = {statement: 2 + _table_rank(trial, statement) for statement in statements if statement.writes}
     ranks |= {statement: 4 for statement in statements if statement.commits}
@@ -213,10 +218,12 @@ def _conflict(trial: Trial, statements: Sequence[Statement]) -> _Conflict | None
         return None
     # The search below is cubic, so it looks only at the first writes.
     writes = [(index, statement) for index, statement in enumerate(statements) if statement.writes][:50]
+    # All times here are positions in `statements`. A write becomes visible to others at its commit.
     visible_at = {index: _visible_at(statements, index) for index, _ in writes}
 
     ranked_conflicts = []
     for missed_at, missed_write in writes:
+        # A write that matched no row has changed nothing, so no read can have missed it.
         if missed_write.outcome == "no row":
             continue
         for read_at, read in enumerate(statements[: visible_at[missed_at]]):
@@ -264,9 +271,11 @@ def _only_inserts(write: Statement) -> bool:
 
 
 def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
-    """Return a job that was sent within a transaction, if the commit failed or a worker came before the commit.
+    """Find a job that was sent to a queue before the sender's transaction had committed.
 
-    The result is the job, the transaction's last write before it, the worker's first statement if any, and the commit.
+    That matters only if a fault hit the commit, or if a worker queried the database before the commit. In these cases,
+    return the statement that sent the job, the transaction's last write before it, the worker's first statement if
+    there is one, and the commit. Otherwise return ().
     """
     for index, job in enumerate(statements):
         if job.protocol in _SQL or not _SENDS_JOB.search(job.name):
@@ -282,7 +291,7 @@ def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
 
         worker_statements = []
         for later in statements[index:]:
-            # The test's own actors have names of one letter.
+            # The requests of the test have names of one letter. Any other actor is taken to be a worker.
             is_by_worker = later.actor != job.actor and len(later.actor) > 1
             if is_by_worker and later.protocol in _SQL:
                 worker_statements.append(later)
@@ -295,7 +304,8 @@ def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
 
 def retried(trial: Trial) -> Statement | None:
     """Return the write that was sent again after a fault, although it had taken effect."""
-    # A write that happens twice can only explain too much data after an acknowledged request.
+    # A repeated write leaves too much data. So it can explain only a finding of the rule `acknowledged`, and not one in
+    # which data is missing.
     if trial.finding and (trial.finding.rule is not Rule.ACKNOWLEDGED or trial.finding.kind == "missing"):
         return None
     excerpt = excerpt_of(trial)
@@ -303,7 +313,7 @@ def retried(trial: Trial) -> Statement | None:
         # A fault such as "close-idle" hits a connection between requests, so it causes no request to be sent again.
         if not hit_statement.fault or hit_statement.fault.endswith("-idle"):
             continue
-        # Without a finding, only a write whose own reply was hit is known to be the cause.
+        # Without a finding, blame a retry only if the fault hit the reply of a write or a commit.
         was_reply_of_write = (hit_statement.writes or hit_statement.commits) and _has_arrived(hit_statement)
         if not trial.finding and not was_reply_of_write:
             continue

@@ -63,7 +63,7 @@ def finding_lines(group: Sequence[Finding], trial_of: Callable[[Finding], Trial]
     for part in finding.parts_of_other_trials:
         lines += [f"  {line}" for line in part_lines(part)]
         lines.append(f"    repeat    {part.command}")
-    # The sentence of a row names at most three columns.
+    # A row's sentence names at most three columns. If the rows above may have left something out, list everything.
     if len(finding.parts) > 1 or len(finding.parts[0].columns) > 3:
         lines += ["All differences:", *(f"  {difference}" for difference in finding.differences)]
 

@@ -95,10 +95,12 @@ class Judgement(Exploration):
     def add(self, trial: Trial, command: str, known: Collection[str]) -> Finding | None:
         """Add a trial. Return its finding if the trial shows a new defect, and None otherwise.
 
-        command: the command that repeats the trial. known: the names of the findings that the user has accepted
+        command: the command that repeats the trial
+        known:   the names of the findings that the user has accepted
         """
         self.trials.append(trial)
-        self.note(*trial.excused)  # These are the differences that were tolerated.
+        # `excused` has a sentence for each difference that was tolerated. These become notes of the report.
+        self.note(*trial.excused)
         finding = trial.finding
         if not finding:
             return None
@@ -113,10 +115,12 @@ class Judgement(Exploration):
 
         parts = [replace(part, trial=name, command=command) for part in finding.parts]
         if finding.is_general:
-            # Such differences do not depend on the action, so each is a finding of its own.
+            # A general finding looks harmless whichever action causes it. Each of its differences (parts) becomes a
+            # finding of its own, so that it can be merged with the same difference from other actions.
             pieces = [replace(finding, parts=[part], rows=list(part.rows)) for part in parts]
         else:
             pieces = [replace(finding, parts=parts)]
+        # `_merge` returns a finding only if no earlier one shows the same defect.
         merge_results = [
             self._merge(replace(piece, trials=[name], command=command), known) for piece in pieces
         ]
@@ -125,7 +129,10 @@ class Judgement(Exploration):
         return min(new_findings, key=lambda new_finding: new_finding.is_known, default=None)
 
     def _merge(self, finding: Finding, known: Collection[str]) -> Finding | None:
-        """Merge a finding with those of the same defect. Return it if there are none."""
+        """Merge a finding into the earlier findings of the same defect, and return None.
+
+        If there is no such finding, add this one to the result, and return it.
+        """
         # A finding with a `guess` of why it may be harmless is only listed for review.
         group = self.to_review if finding.guess else self.findings
         finding.is_known = self.accepts_all or self._is_accepted(finding, known)
@@ -151,7 +158,8 @@ class Judgement(Exploration):
         return None
 
     def _is_same_defect(self, earlier: Finding, finding: Finding) -> bool:
-        # What the baseline lacks needs its own rows and its own trial.
+        # A finding that the baseline does not accept is never merged with one that it accepts, because the report must
+        # show the new difference with its own rows and its own trial.
         if bool(self.lacking(earlier)) != bool(self.lacking(finding)):
             return False
         if earlier.is_general or finding.is_general:
@@ -159,7 +167,7 @@ class Judgement(Exploration):
         return earlier.is_like(finding)
 
     def _lead_with_new(self, finding: Finding) -> None:
-        """Put what the baseline lacks before what it accepts, in the name, the sentence and the rows."""
+        """Move the first difference that the baseline lacks to the front of the finding's tables, rows and sentence."""
         new_part = next(
             (part for part in finding.parts if part.entry in self.lacking(finding)), finding.parts[0]
         )
@@ -234,10 +242,11 @@ class Judgement(Exploration):
 
     @property
     def validity(self) -> Validity:
-        """Return NO for a new finding, UNKNOWN for an open question, VACUOUS if too little was tested, else YES."""
+        """Return NO for a new finding, UNKNOWN if inconclusive, VACUOUS if too little was tested, or else YES."""
         if self.new_findings:
             return Validity.NO
 
+        # Some gaps in the coverage prevent a pass, unless the user has allowed gaps.
         is_blocked = any(entry.is_gap and entry.effect is Effect.UNKNOWN for entry in self.account)
         if (
             not self.finished
@@ -248,6 +257,7 @@ class Judgement(Exploration):
         ):
             return Validity.UNKNOWN
         was_judged = any(case.trials and case.validity in (Validity.YES, Validity.NO) for case in self.cases)
+        # If no case was judged because the search stopped early, a longer search might still judge some.
         if not was_judged and self.stopped:
             return Validity.UNKNOWN
         # A case that the user has named must test something. A recording may well contain cases that do not.
@@ -328,9 +338,9 @@ def headline(result: Judgement) -> str:
 
 
 def advice(result: Judgement, *, names_flags: bool = True) -> list[str]:
-    """Return what has happened to the baseline, or how to accept the new differences.
+    """Return lines that tell the user what to do: review the entries that were added, or accept the new differences.
 
-    names_flags: whether the advice is a command line, instead of an argument for Python
+    names_flags: whether to show a command line, instead of an argument for Python
     """
     # `result.accepted` is the baseline, if there is one. `accepts_all` is set by --accept.
     path = result.accepted.path if result.accepted else USUAL_FILE

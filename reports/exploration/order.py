@@ -114,12 +114,15 @@ def parse_order(text: str) -> list[str]:
 def overlaps(steps: Sequence[RaceStep]) -> bool:
     """Return whether an actor took a step between two steps of another actor, or at the same time as one.
 
-    A worker that found no work counts only if it asked for the job that another worker was working on.
+    Idle polls of a background worker are ignored, with one exception: a worker overlaps another one if it sent the same
+    request while that worker was still at work, for example to ask for the same job.
     """
+    # Steps that were released together overlap, and so does a delayed push or job with the steps that overtook it.
     if any(step.at_once or step.is_push for step in steps):
         return True
 
-    # The test's own functions have names of one letter. All their requests count as work.
+    # The steps that do work: all requests of the test's functions, whose names have one letter, and the requests of
+    # workers that are not idle. A step without a `link` is not a request.
     work = [
         (index, step)
         for index, step in enumerate(steps)
@@ -132,7 +135,7 @@ def overlaps(steps: Sequence[RaceStep]) -> bool:
     )
     turns = [actor for actor, _ in groupby(move.actor for move in moves)]
     if len(turns) > len(last_work_at):
-        # Some actor had a second turn, after another one.
+        # There are more turns than actors, so some actor was interrupted by another one and continued later.
         return True
 
     # Look for an actor that sent the same request while another was still at work.

@@ -35,7 +35,8 @@ def write_report(result: Exploration, parent: Path) -> Path:
 
     # `account` is the coverage. Each entry counts, for one unit such as faults, how many cases exist and were tried.
     untried = [entry for entry in result.account if entry.tried < entry.size and entry.unit not in _UNCOUNTED]
-    # A case that is listed as an assumed repeat is listed again only if it is a gap.
+    # The search skips some cases because it assumes that they repeat others (the unit ASSUMED). Such a case may also
+    # have an entry under another unit, which is dropped here unless it is a gap.
     assumed_cases = {entry.case for entry in result.account if entry.unit == ASSUMED}
     untried = [
         entry for entry in untried if entry.is_gap or entry.unit == ASSUMED or entry.case not in assumed_cases

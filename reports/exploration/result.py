@@ -371,6 +371,7 @@ class Exploration:
             # The trial is an order without a fault. The search enters these in the account itself.
             return
 
+        # {outcome: why a trial with that outcome has not tested its fault}. Any other trial counts as tried.
         why_unchecked = {
             Outcome.OK: _AFTER_CHECKS if trial.after_checks else "",
             Outcome.NOT_HIT: f"the {self.unit} did not occur again",
@@ -383,7 +384,8 @@ class Exploration:
         point = trial.point
         unit = PAIRS if point.then else FAULTS
         if reason := why_unchecked.get(trial.outcome):
-            # If a regular exchange did not come, the user must accept that gap.
+            # A regular exchange is one that every run should have. If it did not occur, the exploration passes only
+            # if the user has accepted gaps on this link. The other reasons only make the exploration incomplete.
             is_unexpected_miss = trial.outcome is Outcome.NOT_HIT and point.regular and not trial.order
             effect = self._effect(point.link) if is_unexpected_miss else Effect.INCOMPLETE
             self.account.leave_out(unit, trial.name, reason, effect)
@@ -426,13 +428,15 @@ class Exploration:
             return Validity.UNKNOWN
         is_race = self.switches is not None
         if is_race:
+            # The replay of one trial with a fault can pass even if its actors did not overlap.
             if self.is_replay and self.account.count(FAULTS).tried:
                 return self.account.validity(FAULTS, allow_gaps=self.allow_gaps)
             if self.overlapped:
                 return self.account.validity(ORDERS, allow_gaps=self.allow_gaps)
+            # The actors never overlapped, so no race was tested. A search that stopped early may have missed one.
             return Validity.UNKNOWN if self.stopped else Validity.VACUOUS
-        # Judge by pairs or by faults at timers if any were tried, since there may then be no trial of a single fault.
-        # That is the case if CROSSWIND_TRIAL names one pair.
+        # The verdict is vacuous unless some case of `unit` was tried. That is usually a single fault. But a search may
+        # have tried only pairs or faults at timers, for example if CROSSWIND_TRIAL names one pair.
         unit = next(
             (candidate for candidate in (PAIRS, AT_TIMERS) if self.account.count(candidate).tried), FAULTS
         )

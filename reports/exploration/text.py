@@ -144,6 +144,7 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
     run_line = f"{await_prefix}{result.scenario}(app, crosswind.new_key())"
     is_ordered = bool(trial.order or result.baseline.order)
 
+    # The test first runs the scenario once without a fault, unless the fault's exchange occurs only in the first run.
     body: list[str] = []
     needs_warm_up = not (point and point.first_run)
     if needs_warm_up and is_ordered:
@@ -165,6 +166,7 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
         failing_run = _under_fault(result, point, failing_run)
     body += failing_run
 
+    # These two failures show only after the fault: an exchange that never comes again, and a next run that fails.
     if trial.vanished:
         body += _wait_for_vanished_exchange(result, trial, run_line)
     if trial.broke_next_run:
@@ -219,6 +221,7 @@ def _fault_call(result: Exploration, point: Point, extra_options: str = "") -> s
     if point.before:
         options += ", before=True"
     if point.later:
+        # Only some runs have this exchange, so the test loops (see `_under_fault`), and each attempt waits briefly.
         options += ", wait_s=0.1"
     if point.fault == "late-reply":
         options += f", late_s={result.late_s:g}"

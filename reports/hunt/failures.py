@@ -35,7 +35,8 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[RunFinding]) ->
         for anomalies in by_symptom.values():
             if reported_ids.isdisjoint(map(id, anomalies)):
                 all_findings += find(measured, [replace(verdict, anomalies=tuple(anomalies))])
-            # The first may have shown before any fault, and then says nothing about those that showed under faults.
+            # `find` reports the first of these anomalies, which may precede all faults. The last one may have
+            # appeared under faults, and then counts as a different failure. So add it too.
             if len(anomalies) > 1:
                 latest = max(anomalies, key=time_of)
                 all_findings += find(measured, [replace(verdict, anomalies=(latest,))])
@@ -50,7 +51,8 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[RunFinding]) ->
 def failure_in(run: Run, measured: Measured, finding: RunFinding) -> Failure:
     """Convert a run's finding to a `Failure`. Its name includes the faults that began before the finding appeared."""
     anomaly = finding.anomaly
-    # Find the one workload that showed the anomaly, if the run has several.
+    # Find the one workload that showed the anomaly, if the run has several. The fact "rehearsing" names the workload
+    # whose first operations were being tried, if the run ended before its load.
     run_workload = run.meta["plan"]["workload"]
     candidates = finding.workload, run.history.facts.get("rehearsing")
     failed_workload = next((name for name in candidates if name in workloads_in(run_workload)), "")

@@ -25,10 +25,11 @@ class Case:
     follow_ups: list[Outcome] = field(default_factory=list)
 
     def failure_in(self, outcome: Outcome) -> Failure | None:
-        """Return the failure of a run that is this case again, or None.
+        """Return the failure in `outcome` that shows this case again, or None.
 
-        It must have the same symptom in the same workload. A failure without faults never stands for one with faults.
-        In a repeat, any anomaly of transactions counts for another, since timing decides which of them shows first.
+        It must have the same symptom in the same workload, and both failures must have faults, or both have none.
+        If the run is a repeat, all anomalies of transactions count as one symptom, since timing decides which of them
+        shows first.
         """
         original = failure_of(self.first)
         workloads = set(workloads_in(self.first.failed_workload))
@@ -162,6 +163,8 @@ def grouped(outcomes: Sequence[Outcome]) -> list[Group]:
         zip(names, cases, strict=True), key=lambda named_case: _generality_key(named_case[0])
     )
 
+    # Each case joins the first group whose name matches it, or that may be the same bug. General names come first, so
+    # that they start the groups.
     groups: list[Group] = []
     for name, case in general_first:
         for group in groups:
@@ -215,7 +218,11 @@ def _size(outcome: Outcome) -> tuple[int, bool, int]:
 
 
 def _cases(outcomes: Sequence[Outcome]) -> list[Case]:
-    """Return a case for each failed checker of each run and workload, unless the run was meant to show it again."""
+    """Return a case for each new failure of each run.
+
+    A run that repeats or shrinks an earlier case is added to that case's follow-ups. If it shows the same failure
+    again, that failure starts no new case.
+    """
     # {run number: its cases}
     cases: dict[int | None, list[Case]] = {}
     for outcome in outcomes:

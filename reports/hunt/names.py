@@ -65,7 +65,12 @@ class Name(Struct, frozen=True):
 
 
 def name_of(checker: str, anomaly: Anomaly, faults: Iterable[str], point: str, workload: str) -> Name:
-    """Return the finding name for an anomaly. faults: the nemeses that were injected before the anomaly appeared"""
+    """Return the finding name for an anomaly.
+
+    faults:   the nemeses that were injected before the anomaly appeared
+    point:    the crash point, or "". It is the last part of a name with faults
+    workload: the last part of a name without faults
+    """
     symptom = _SYMPTOMS.get(anomaly.kind, anomaly.kind)
     if anomaly.kind == FAILED_CHECK:
         symptom += f":{slug(checker)}"
@@ -75,6 +80,7 @@ def name_of(checker: str, anomaly: Anomaly, faults: Iterable[str], point: str, w
         pattern, _, _ = after_backtick.partition("` (")
         symptom += f":{slug(pattern)}"
     elif anomaly.kind == "unexpected-exit":
+        # Tell crashes apart by the first words of the node's last output, which the message quotes.
         _, _, last_output = anomaly.message.partition("it said: ")
         tokens = [token.strip(":,.") for token in last_output.lower().split()]
         # Leave out times, paths and numbers, which differ from run to run.

@@ -91,6 +91,7 @@ class Summary:
             return Validity.NO, f"{count(len(self.findings), 'finding')} in {runs}, which tried {extent}"
         if not self.complete:
             return Validity.UNKNOWN, f"Nothing found so far in {extent}"
+        # Some runs without a verdict prevent a pass, for example one whose workload broke (harness/hunt/coverage.py).
         if any(entry.unit == RUNS and entry.effect is Effect.UNKNOWN for entry in account):
             missed = account.count(RUNS).missed
             return (
@@ -341,6 +342,7 @@ def order(finding: Group) -> str:
     """
     case = finding.cases[0]
     injects = {step["number"]: step for step in case.failure.schedule if step["action"] == "inject"}
+    # The second fault of a pair has the field "follows": the first fault's step, and when and where it follows that.
     second_faults = [
         inject for inject in injects.values() if "follows" in inject and inject["follows"]["step"] in injects
     ]
@@ -357,6 +359,7 @@ def order(finding: Group) -> str:
 
     # Both faults are needed if, for each of them, a run with only that fault has passed. Its ending is then "yes".
     passed_schedules = [run.attempt.schedule or () for run in case.follow_ups if run.ending == "yes"]
+    # For each run that passed: which of the failure's faults it had.
     faults_of_passes = [
         {step["number"] for step in schedule} & injects.keys() for schedule in passed_schedules
     ]
@@ -373,8 +376,8 @@ def needed_sql(finding: Group) -> str:
     if not mix.variations:
         return "only plain SQL" if mix.sql_variations else ""
 
-    # For each smaller run that passed, collect the variations that it left out. If the failure does not always come
-    # back, such a run may have passed by chance.
+    # A variation is needed if a run that left out only this one has passed. But such a pass counts only if the failure
+    # came back in every repeat, since it could otherwise be chance.
     left_out_in_passes = []
     if case.repeats and all(case.repeats):
         left_out_in_passes = [

@@ -31,7 +31,8 @@ def cases_tried(outcome: Outcome) -> dict[str, Sequence[str]]:
     """Return the cases that a run actually tried, grouped by coverage unit, such as workloads or faults."""
     drawn_cases = cases_drawn(outcome)
     is_judged = outcome.is_judged
-    # A run has tried only what it got to. In the rehearsal, the culprits are the workloads that made it fail.
+    # Which workloads a run has tried depends on the last phase that it reached. The rehearsal tries their first
+    # operations before the load. If it failed, only the workloads that caused this (`culprits`) count, if known.
     workloads_by_phase = {
         "start": (),
         "rehearsal": outcome.culprits or drawn_cases[WORKLOADS],

@@ -73,9 +73,12 @@ def charts(measured: Measured, marks: Sequence[Mark], scale: TimeScale) -> tuple
     )
     if not len(extremes):
         return None
+    # These two arrays hold only those extremes, which is enough to find the ranges of the axes.
     ends_ns = extremes[:, :2]
     took_ns = extremes[:, 2:]
     frame = _Frame(measured, scale, marks)
+
+    # Each latency interval needs enough operations for its percentiles. A throughput interval is at least a second.
     max_bins = min(MOST_BINS, max(10, measured.counts["ok"] // LEAST_PER_BIN))
     latency_bins = bins(measured, nice_width_ns(int(np.ptp(ends_ns)), max_bins))
     throughput_bins = bins(measured, max(1_000_000_000, nice_width_ns(measured.duration_ns, 2 * MOST_BINS)))
@@ -85,7 +88,8 @@ def charts(measured: Measured, marks: Sequence[Mark], scale: TimeScale) -> tuple
 def _bands(frame: _Frame, height: float) -> Markup:
     """Draw every fault as a shaded band.
 
-    Faults that took effect share one layer, so that overlapping bands do not hide the chart.
+    The bands of faults that took effect form one SVG group. The group is translucent as a whole, so that the chart does
+    not get darker where bands overlap.
     """
     proven_bands: list[Markup] = []
     unproven_bands: list[Markup] = []

@@ -173,10 +173,11 @@ def _pictures(run: Run, measured: Measured, finding: RunFinding, objects: Object
     is_user_defined = "model" in run.meta or measured.own_workload or finding.anomaly.kind == FAILED_CHECK
     anomaly = _anomaly_to_linearize(finding) if objects is not None or not is_user_defined else None
     steps = partial_order(measured, anomaly, objects) if anomaly is not None else []
-    # The steps that fit come first. Only the last MOST_STEPS of them are shown, followed by those that do not fit.
+    # The steps are an attempt to linearize the anomaly's operations. Those that fit into an order come first, and those
+    # with a `problem` follow. Only the last MOST_STEPS of the former are shown.
     fitting_count = sum(not step.problem for step in steps)
     left_out = max(0, fitting_count - MOST_STEPS)
-    # If all operations fit, the anomaly is about more than these, and their order would explain nothing.
+    # If all operations fit, the violation depends on other operations too, so showing this order would explain nothing.
     shown_steps = steps[left_out:] if fitting_count < len(steps) else []
     # The linearization gets a title if it belongs to a consequence with other operations than the finding's.
     order_title = ""

@@ -240,6 +240,7 @@ def _fault_bar(measured: Measured, scale: TimeScale, fault: FaultWindow) -> Mark
 def _node_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
     """Return a lane with each node's roles and faults, followed by a lane with its versions if these are known."""
     elections = leaderships(measured.history)
+    # A term had two leaders if any of its elections was won by another node than its last election.
     last_leader_of_term = {election.term: election.node for election in elections}
     terms_with_two_leaders = {
         election.term for election in elections if election.node != last_leader_of_term[election.term]

@@ -53,9 +53,10 @@ def partial_order(
 ) -> list[LinearizationStep]:
     """Return the longest valid linearization of an anomaly's operations, followed by the operations that do not fit.
 
-    The writes whose values these operations read are included. The result is empty unless all act on one object.
+    The result is empty if the operations act on several objects, or if there are too few or too many to show.
 
-    objects_of: None for a Crosswind run, which uses lists and registers with keys
+    objects_of: the model of the objects. None means a run of Crosswind, whose objects are lists or registers with keys.
+        In that case, the writes whose values the anomaly's operations read are included too
     """
     calls = {call.invoke.index: call for call in measured.calls if call.invoke.index in anomaly.ops}
     if objects_of is None:
@@ -161,7 +162,8 @@ def _longest(model: Model, operations: Sequence[Operation]) -> list[int] | None:
         if len(order) > len(longest_order):
             longest_order = list(order)
 
-        # An operation may come next only if no remaining operation returned before it was invoked.
+        # An operation may come next only if no remaining operation returned before it was invoked. So it must either
+        # have been invoked before the earliest remaining return, or be the operation with that return.
         remaining = [position for position in range(len(operations)) if not done_mask & (1 << position)]
         first_return = min((operations[position].returned for position in remaining), default=0)
         for position in reversed(remaining):

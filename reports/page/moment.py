@@ -107,7 +107,7 @@ def window(measured: Measured, finding: RunFinding) -> Window | None:
     if not groups:
         return None
     lines = [_line(measured, moment_ns, group, decisive_ids, indices) for group in groups]
-    # The window also says how many earlier lines it has left out.
+    # `lines_before` counts the lines up to the anomaly's time. The window reports how many of them it does not show.
     lines_before = bisect_right([group[0]["time_ns"] for group in groups], moment_ns)
     shown_positions = _lines_to_show(lines, lines_before)
     shown_before = sum(position < lines_before for position in shown_positions)
@@ -124,7 +124,7 @@ def _relevant_events(
     relevant_events = []
     entry_exists = False
     for event in events:
-        # What nodes deleted before any of them had the entry has nothing to do with it.
+        # A truncation counts only after some event has involved the entry. An earlier one removed other entries.
         involves_entry = _touches(event, indices) and (entry_exists or event["event"] != "truncate")
         if involves_entry:
             entry_exists = True

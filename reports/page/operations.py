@@ -30,7 +30,8 @@ def embedded(measured: Measured) -> str:
     Each column has one element per operation. Columns with growing values are delta-encoded.
     index: the history index of the invocation
     start, took: the time since the run began and the duration, in µs. `took` is -1 if the operation never completed
-    process, ending, text: indices into the header's name lists. If a text has two parts, `number` goes between them
+    process, ending, text: indices into the header's name lists. An ending is an outcome with its error message
+    number: the number that a write stored. If a text has two parts, it goes between them (see `_texts`)
     """
     # Times are converted from ns to µs. Without times, each position in the history counts as a second.
     factor, divisor = (1, 1000) if measured.timed else (1_000_000, 1)

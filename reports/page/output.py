@@ -80,9 +80,10 @@ def _excerpt(
         return Excerpt(node, file, "the end of the log", _last_lines(log, 0, size, LAST_LINES))
 
     since_ns, until_ns = span
+    # Convert the span of time to the file offsets `start` and `end`.
     if sizes := _sizes(measured, node, file):
         how = "by the log's recorded sizes"
-        # A file in a subfolder is a copy of one of the node's own log files.
+        # A file in a subfolder is a copy of one of the node's own log files. The copy is a little behind the original.
         if "/" in file:
             until_ns += _COPIED_WITHIN_NS
         # Widen the span to the nearest times at which the size is known.
@@ -142,7 +143,7 @@ def _timestamps(run: Run, measured: Measured, log: BinaryIO) -> Iterator[tuple[i
         if elapsed_s <= length_s:
             yield first_ns + round(elapsed_s * 1e9), offset
         elif elapsed_s <= length_s + _ZONE_STEP_S:
-            # The node wrote this line while it shut down.
+            # The node wrote this line after the run, while it shut down. It is yielded so that an excerpt ends there.
             yield measured.end_ns + 1, offset
 
 

@@ -274,8 +274,9 @@ def is_keyed(path: Path) -> bool:
 def _read_run(path: Path, read_ops: Callable[[Path, bool], Sequence[Op]]) -> Run:
     """Read a run directory. `read_ops` gets its path, and whether the history may end within a line."""
     meta = _read_meta(path)
+    # Register the secrets that the run's files contain, so that anything shown from them hides these.
     secret_places.recall(path)
-    # If the run has not ended in order, its files may end within a line.
+    # If the run was killed or is still running, the last line of a file may be incomplete ("torn").
     torn = meta.get("status", "done") != "done"
     try:
         history = History(
@@ -318,7 +319,11 @@ def _read_history(path: Path, torn: bool) -> list[Op]:
 
 
 def _skim_history(path: Path, torn: bool, *, afresh: bool) -> Sequence[Op]:
-    """Return operations that are read on demand. If the history cannot be scanned, read it whole instead."""
+    """Return operations that are read on demand. If the history cannot be scanned, read it whole instead.
+
+    torn:   whether the last line of the history may be incomplete
+    afresh: whether to ignore the run's saved digest, which is the result of an earlier scan
+    """
     from crosswind.checkers.online.scan import IrregularError, Scan
     from crosswind.checkers.online.stored import StoredOps, read_digest
 
@@ -333,7 +338,8 @@ def _skim_history(path: Path, torn: bool, *, afresh: bool) -> Sequence[Op]:
         scan = Scan(file, folder, keyed=is_keyed(path))
         with contextlib.suppress(IrregularError):
             ops = StoredOps(file, folder, scan.finish())
-            # If an intact history was not scanned to its end, it is read whole below.
+            # A scan may stop before the end of the file. That is expected only if the last line is torn. Otherwise the
+            # history is read whole below.
             if torn or scan.bytes == file.stat().st_size:
                 _expect_length(path, len(ops))
                 # The operations need the folder, so remove it only when they are no longer used.

@@ -32,6 +32,6 @@ def overrun(facts: Mapping[str, Any]) -> str:
         reasons.append(f"the longest kind of fault needs a run of {planned_s:.0f} s")
     if not reasons or took_s - planned_s >= 1:
         reasons.append(f"slow injects and heals delayed the schedule by {took_s - planned_s:.1f} s")
-    # Only a run of a user's system has this fact. The orchestrator has no --back-to-back.
+    # Only a run of a user's system has the fact "system". For our orchestrator, there is no --back-to-back to suggest.
     remedy = " --back-to-back keeps closer to the limit." if "system" in facts else ""
     return f"{message}: {', and '.join(reasons)}.{remedy}"
