@@ -79,7 +79,8 @@ class OwnFault(BaseNemesis):
         node = chosen.nodes[0]
         list_silenced = active_faults.watch()
 
-        # A fault that declares no outage may still stop processes. If the nodes are local, a task records such stops.
+        # A fault that declares no outage may still stop processes, for example with SIGSTOP. If the nodes are local
+        # processes, start a task that records such stops. The heal cancels it.
         if not self.does.outage and any(_pid(cluster, name) for name in cluster.nodes):
             stop_recorders = active_faults.learned.setdefault(OwnFault, {})
             stop_recorders[step.number] = asyncio.create_task(_record_stops(cluster, step.number))
@@ -89,6 +90,7 @@ class OwnFault(BaseNemesis):
         # This placeholder stays if the user's method raises an error, so that the heal still runs.
         active_faults.injected[step.number] = conclude(chosen.nodes, {}, ["`inject` failed"], "")
         result = await self._call("inject", cluster, step, node)
+        # `complaint` is used only if `result` turns out to be false.
         complaint = f"`inject` returned {result!r}; return what shows its effect, or add a method `proof`"
         if "proof" in self._parameters:
             result = await self._wait_for_proof(cluster, step, node, wanted=True)
@@ -177,6 +179,7 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
     span: Facts = {}
     while True:
         poll_started_ns = active_faults.now_ns()
+        # The counts are those of context switches. If they equal those of the last poll, the node has not run since.
         counts_by_node = {node: _switch_counts_if_stopped(_pid(cluster, node)) for node in cluster.nodes}
         stopped_counts = {node: counts for node, counts in counts_by_node.items() if counts}
         if stopped_counts != previous_counts:  # Something has run or stopped, so a new span may begin here.

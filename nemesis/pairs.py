@@ -159,6 +159,7 @@ def _placement_conflicts(
     if lacks_common_node or lacks_other_node:
         yield "there is no such node"
 
+    # If a fault may cost a node its data (`is_fragile`), the nodes that neither fault hits must still be a majority.
     may_take_two_nodes = pair.on != SAME and takes_away(first_does) and takes_away(second_does)
     if may_take_two_nodes and is_fragile(first, second):
         smallest_role_size = min(Counter(roles.values()).values())
@@ -167,6 +168,7 @@ def _placement_conflicts(
         if not are_a_minority:
             yield "one may cost a node its data, so together they must leave a majority alone; that takes five nodes"
 
+    # If the second fault can only hit the same node, it must be able to have an effect there despite the first.
     may_hit_others = pair.on == OTHERS or (not pair.on and len(roles) > 1)
     if pair.when == DURING and not may_hit_others and not _can_affect_same_node(first_does, second_does):
         yield f"{second.name} can have no effect on a node under {first.name}"

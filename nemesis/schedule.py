@@ -115,10 +115,10 @@ def paced(schedule: Sequence[Step], pace: float) -> Schedule:
 
 
 def _delay_outages_after_cuts(steps: Sequence[Step]) -> list[Step]:
-    """Delay each outage that would begin less than PROOF_S after a partition begins.
+    """Delay each outage, such as a kill or a pause, that would begin less than PROOF_S after a partition begins.
 
-    Nodes that are down send nothing that the partition could hold back, so the partition could not be proven.
-    The faults of a swarm do not need such proof.
+    A partition is proven by the bytes that it holds back. Nodes that are down send none, so they must run for a moment
+    under the partition first.
     """
     injects = [step for step in steps if step.action == "inject"]
     cut_times = [step.at_s for step in injects if step.nemesis == "partition"]

@@ -99,7 +99,8 @@ class Turns:
             turns.append(turn)
 
         # A clock that is set back a few seconds is a good test for a restart, but few drawn jumps are like that. So if
-        # a restart or a partition follows a jump on the same node, the pair's first `nodes` jumps are replaced by one.
+        # a restart or a partition follows a jump on the same node, replace the jump with such a jump back. Do that only
+        # for the pair's first `nodes` turns, which is once for each node that it visits.
         first_step = turns[0].inject
         takes_same_node_away = pair.on == SAME and takes_away(declared(faults[1]))
         is_jump = first_step.target.startswith(JUMP)

@@ -79,6 +79,7 @@ class CrashPoint(BaseNemesis):
         self.name = f"crash-point-{harm}" if harm else "crash-point"
         self.about = About(_ABOUT[harm], "the disk stood at the call")
         counts_as, weight = _IN_HUNTS[harm]
+        # The nemesis without a fixed kind of crash `mixes` the other four.
         self.does = replace(_DOES, mixes=not harm, counts_as=counts_as, hunt_weight=weight)
         self._crash_kinds = (harm,) if harm else tuple(CRASH_KINDS)
         # An option that is "" is chosen during the run. The names in "nodes" are separated by spaces.
@@ -104,14 +105,13 @@ class CrashPoint(BaseNemesis):
     def series(self, cluster: CanCrashAtPoints, step: Step) -> Iterator[Step]:
         """Yield an endless series of crashes that covers all phases, such as load, recovery and shutdown.
 
-        If the step names a crash point, use only the step's phase. A torn power failure lets a part of the unsynced
-        data survive.
+        If the step names a crash point, every crash uses the step's phase instead.
         """
         rng = Random(step.options["pick"])
         for number in itertools.count():
             phase = step.options["phase"] if step.options["point"] else _chooser(cluster).phase()
-            # A torn record may keep a node from starting, which would hide a plain loss of data.
-            # So the first crash is never torn.
+            # "torn" means that a part of the unsynced data survives a power failure. A torn record may keep a node from
+            # starting, which would hide a plain loss of data. So the first crash is never torn.
             drawn_options = {
                 "phase": phase,
                 "torn": rng.random() < TORN and number > 0,

@@ -99,7 +99,7 @@ class Disk(BaseNemesis):
         """Repair the disk, and start the node again unless it was only slow. `begun` is the evidence of the inject."""
         active_faults = in_force(cluster)
         (node,) = begun.nodes
-        # After errors, many systems wait for their operator to start them again.
+        # After errors, many systems wait for their operator to start them again. So kill the node, and start it below.
         killed = await cluster.kill([node], lose_unsynced=False) if step.target in REFUSING else {}
         mended = await cluster.mend_disk(node)
 
@@ -107,6 +107,7 @@ class Disk(BaseNemesis):
             evidence = _was_slow(begun, mended)
         elif killed:  # "errors" or "full"
             started = await cluster.start_nodes([node])
+            # `hear` records that the node no longer counts as down.
             active_faults.hear([node], "down")
             evidence = _was_refused(step, begun, killed, mended, started)
         else:  # "fail" or "flip": the node has been down since the inject

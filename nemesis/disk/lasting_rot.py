@@ -95,7 +95,8 @@ async def inject(cluster: CanDamage, step: Step) -> Evidence:
     active_faults.injected[step.number] = fault
     active_faults.silence([node], "down")
 
-    # Kill a minority of the peers first, so that they fall behind while the others serve.
+    # For a target "…-lead", all other peers will go down. Kill a minority of them first, so that those fall behind
+    # while the rest serve. Skip this if another fault has already paused or ended a peer.
     peers = _peers(cluster, node)
     other_peers = [peer for peer in peers if peer != node]
     minority_size = (len(peers) - 1) // 2
@@ -105,8 +106,8 @@ async def inject(cluster: CanDamage, step: Step) -> Evidence:
         await cluster.kill(fault.down[:minority_size], lose_unsynced=False)
         await asyncio.sleep(SERVE_S)
 
-    # A node that was killed rebuilds its state from its files. One that has shut down trusts its snapshots.
-    # So three faults in four kill the node, and one shuts it down.
+    # A node that was killed rebuilds its state from its files, whereas one that has shut down trusts its snapshots.
+    # To test both, kill the node in three faults out of four, and shut it down in the fourth.
     seed = round(pick * 1000)
     if seed % 4:
         exit_facts = await cluster.kill([node], lose_unsynced=False)
@@ -115,6 +116,7 @@ async def inject(cluster: CanDamage, step: Step) -> Evidence:
     if fault.down:  # Now the peers that are up to date go down too.
         await cluster.kill(fault.down[minority_size:], lose_unsynced=False)
 
+    # Damage the file only if the node has really ended.
     complaints = not_gone(exit_facts, [node])
     damage = {} if complaints else await cluster.damage(node, damage_kind, seed)
     # The first peers in `down` have fallen behind. With the damaged node, they make a bare majority.

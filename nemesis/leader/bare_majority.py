@@ -68,7 +68,8 @@ class BareMajority(BaseNemesis):
         all_nodes = tuple(cluster.nodes)
         (old_leader,) = chosen.nodes
 
-        # Isolate the leader until another node has replaced it.
+        # Isolate the leader until another node has replaced it. `elected(term, seconds)` waits for a leader of a later
+        # term, and returns (leader, its term), or None after the timeout.
         links = links_of(old_leader, all_nodes)
         _, old_term = await cluster.elected(0, 0.0) or (None, 0)  # the current term, without waiting
         active_faults.sever(links)

@@ -87,7 +87,7 @@ def _options(rng: Random) -> dict[str, int]:
 
 
 async def _follow(cluster: CanChurn, step: Step, churn: _Churn, first_cut: asyncio.Event) -> None:
-    """Isolate each newly elected leader, for the duration given in the step's options. Run until cancelled.
+    """Isolate each new leader, `after_ms` after its election and for `for_ms`. Run until cancelled.
 
     first_cut: is set when the first leader has been isolated
     """
@@ -102,7 +102,8 @@ async def _follow(cluster: CanChurn, step: Step, churn: _Churn, first_cut: async
         await asyncio.sleep(after_s)
         links = links_of(node, cluster.nodes)
         churn.cuts[term] = links
-        # `_mend_cut` fills in the proof later. "shown" means that the user's proof commands have confirmed the cut.
+        # `_mend_cut` fills in "held_bytes" and "shown" later. "shown" means that the user's proof commands have
+        # confirmed the cut.
         churn.cut_off.append({"node": node, "term": term, "held_bytes": 0, "shown": False})
         in_force(cluster).sever(links)
         churn.cut_tasks.append(asyncio.create_task(_cut_for(cluster, churn, term, for_s)))

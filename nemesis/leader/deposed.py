@@ -104,6 +104,7 @@ class Deposed(BaseNemesis):
         new_leader = old_leader
         if election is not None:
             new_leader, _ = election
+            # Let both leaders exist side by side for a while.
             await asyncio.sleep(step.options["while_ms"] / 1e3)
 
         # Kill one of the two leaders, and restore the network.

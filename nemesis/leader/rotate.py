@@ -72,6 +72,7 @@ class Rotate(BaseNemesis):
         active_faults = in_force(cluster)
         rotation: _Rotation = active_faults.injected[step.number]
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
+        # `chosen.nodes` holds the leader, or is empty if there is none.
         followers = []
         for leader in chosen.nodes:
             followers += [node for node in cluster.replicas(leader) if node != leader]
@@ -90,7 +91,8 @@ class Rotate(BaseNemesis):
         complaints = []
         half = len(ring) // 2
         for turn in range(MAJORITIES):
-            # Each majority begins at the ring position at which the previous one ends.
+            # Each majority begins at the ring position at which the previous one ends. For the ring a, b, c, the
+            # majorities are a and b, then b and c, and then c and a.
             majority = sorted(ring[(turn * half + offset) % len(ring)] for offset in range(half + 1))
             # The first majority just keeps running. Each later one starts after all nodes have been killed.
             is_first = turn == 0
@@ -108,6 +110,7 @@ class Rotate(BaseNemesis):
                 active_faults.hear(majority, "down")
             rotation.running_nodes = majority
             active_faults.begin_span(step.number, sorted(set(ring) - set(majority)), "dead")
+            # Wait for this majority to serve clients alone. If it does not, stop rotating.
             if not await rotation.serves(START_S + 2 * cluster.leader_deadline_s):
                 break
             served_majorities.append(" and ".join(majority))

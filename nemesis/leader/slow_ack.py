@@ -82,9 +82,10 @@ class SlowAck(BaseNemesis):
         }
 
     async def inject(self, cluster: CanHoldAnswers, step: Step) -> Evidence:
-        """Hold back the acknowledgements to the leader, and return once they are released.
+        """Hold back the acknowledgements to the leader until another node is elected, and then deliver them.
 
-        With the target "isolated", the leader stays isolated except for those acknowledgements.
+        If no node is elected in time, deliver them anyway. With the target "isolated", all other messages between the
+        leader and its peers are blocked too, and stay blocked until the heal.
         """
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         if not chosen.nodes:

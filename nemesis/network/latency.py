@@ -103,8 +103,8 @@ class Latency(BaseNemesis):
         evidence = conclude(nodes, {"delayed": facts}, complaints, proof, note)
         was_unmeasurable = all(link in unmeasurable_links for link in links)
         active_faults.injected[step.number] = _Delay(links, evidence, proof, was_unmeasurable)
-        # The stored evidence has no complaint about missing traffic, because the system may still send something.
-        # The heal checks the traffic again.
+        # Only the returned evidence complains if no traffic has been delayed yet. The stored evidence, on which the
+        # heal builds, does not: the system may still send something, and the heal checks the traffic again.
         return conclude(nodes, evidence.facts, complaints + not_slowed(facts, links), proof, note)
 
     async def undo(self, cluster: CanDelay, step: Step, delay: _Delay) -> Evidence:

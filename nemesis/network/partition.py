@@ -171,6 +171,7 @@ async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:
         # Waiting does not help if a scripted test has named the links, or if the target has matched none.
         return is_in_use or bool(step.links) or not cut.links
 
+    # Choose again and again, until `is_usable` accepts the choice.
     return await until(
         lambda: _select(cluster, step),
         targets.FREE_DEADLINE_S,
@@ -195,7 +196,8 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
         pair = drawn_pair(live_nodes if len(live_nodes) > 1 else all_nodes, pick, aimed_nodes)
         return _Cut(pair, links_among(pair), "packets")
 
-    # All other targets are built around one node.
+    # All other targets are built around one node. Two of them say which node that is. For the rest, the option "of"
+    # says whether it is the leader or any node.
     node_target = {"isolate-leader": "leader", "isolate-random": "one"}.get(step.target, step.options["of"])
     chosen = await choose_nodes(cluster, node_target, pick, aim=step.aim)
     nodes = chosen.nodes
@@ -209,8 +211,8 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
     peers = all_nodes
     if "clients" in step.target:
         peers = (CLIENT,)
-        # Clients may use only some of the nodes. If the chosen node has none, choose one that has. Only a user's
-        # system has a layout, which says so.
+        # Clients may use only some of the nodes. If they do not use the chosen node, draw one that they do use.
+        # `layout.served` lists these nodes. Only a user's system has a layout; in other systems, clients use all nodes.
         layout = getattr(cluster, "layout", None)
         nodes_with_clients = [node for node in aimed_nodes if layout is None or node in layout.served]
         if not set(nodes) <= set(nodes_with_clients):

@@ -125,6 +125,7 @@ class Maintenance(BaseNemesis):
             active_faults.injected[step.number] = evidence
             return evidence
 
+        # Offer every possible argument. The action gets only those that it names as parameters.
         restart = Restart(cluster, step.number)
         arguments = {parameter: cluster.node(nodes[0]) for parameter, nodes in nodes_by_parameter.items()}
         arguments["nodes"] = [cluster.node(node) for node in cluster.nodes]
@@ -149,7 +150,10 @@ class Maintenance(BaseNemesis):
 
 
 def in_background(actions: Mapping[str, tuple[object, Sequence[str]]]) -> list[str]:
-    """Return the actions that may leave the system serving: all but restarts and handovers from the leader."""
+    """Return the actions that can run in the background of other faults, because they may leave the system serving.
+
+    This excludes actions that restart a node, and those that take both `leader` and `node`, such as a handover.
+    """
     return [
         name
         for name, (_, parameters) in actions.items()
@@ -196,6 +200,7 @@ async def _run(
     except Exception as error:
         error_type = type(error).__name__
         reason = " ".join(f"{error_type}: {error}".split())[:200].removesuffix(":")
+        # `list_silenced` lists the nodes that were paused or down meanwhile. `others` drops the action's restarts.
         is_hit_by_other_fault = set(nodes) & set(restart.others(list_silenced()))
         if cluster.is_refusal(error) or is_hit_by_other_fault:
             return Evidence(False, nodes, f"{name} did not succeed: {reason}", facts)

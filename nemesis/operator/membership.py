@@ -86,8 +86,10 @@ class Membership(BaseNemesis):
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
 
+        # `_majority` returns the largest group of nodes that reach each other. If that group lacks some nodes, another
+        # fault has partitioned the cluster, and the removal is only requested from one side.
         majority = _majority(cluster)
-        is_partitioned = 0 < len(majority) < len(cluster.nodes)  # by another fault
+        is_partitioned = 0 < len(majority) < len(cluster.nodes)
         if is_partitioned:
             fault = _PartitionedChange(incomplete(chosen.nodes))
             active_faults.injected[step.number] = fault
@@ -175,8 +177,8 @@ async def _remove_in_partition(
 ) -> Evidence:
     """Request the removal of a node. Send the request to the side of the partition that does not contain the node.
 
-    If that side is the majority, retry until it has had time to elect a leader. If that side is the minority and it
-    agrees, ask it to remove further nodes, until it would be a majority of the remaining members.
+    If the majority is asked, retry until it has had time to elect a leader. If the minority is asked, it should refuse.
+    If it agrees, ask it to remove further nodes, until the minority would be a majority of the remaining members.
     """
     minority = [other for other in cluster.nodes if other not in majority]
     refusals: dict[str, str] = {}  # {node to remove: why its removal was refused, or "" if it was accepted}

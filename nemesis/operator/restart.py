@@ -116,6 +116,7 @@ class Restart:
         """Stop or kill a node, start it again, and return a description. Raises NotRestarted if it stays down."""
         cluster = cast(CanKill, self._cluster)
         active_faults = in_force(self._cluster)
+        # `free` waits until no other fault has the node paused or down. It returns no node if the wait times out.
         if not await free(cluster, [node]):
             raise TimeoutError(
                 f"{node} could not be restarted, because other faults affected it the whole time"

@@ -109,12 +109,14 @@ class Upgrade(BaseNemesis):
             round_trip = [NEXT] * moves_one_way + [PREVIOUS] * moves_one_way
             return round_trip * max(1, max_moves // len(round_trip))
 
-        # With "while-mixed", a downgrade is allowed only while the upgrade is incomplete. So all nodes but
-        # one are upgraded and rolled back as often as fits, before all nodes are upgraded for good.
+        # With can_downgrade = "while-mixed", a downgrade is allowed only while the upgrade is incomplete. So all nodes
+        # but one are upgraded and rolled back as often as fits, before all nodes are upgraded for good. If downgrades
+        # are not allowed at all, `rolled_back_upgrade` stays empty.
         rolled_back_upgrade = []
         if self._can_downgrade:  # It is "while-mixed".
             rolled_back_upgrade = [NEXT] * (node_count - 1) + [PREVIOUS] * (node_count - 1)
-        # These moves are left for rollbacks in each upgrade. One rollback is planned even if it does not fit.
+        # Each version gets an equal share of the moves. Those that the final upgrade does not need are spent on
+        # rollbacks. One rollback is planned even if it does not fit.
         spare_moves = max_moves // upgrades_per_node - node_count
         rollback_count = max(1, spare_moves // max(1, len(rolled_back_upgrade)))
         return (rolled_back_upgrade * rollback_count + [NEXT] * node_count) * upgrades_per_node
@@ -125,6 +127,7 @@ class Upgrade(BaseNemesis):
         due_nodes = _next_nodes(cluster, step.aim, direction)
         if not due_nodes:
             return conclude((), {}, [_why_no_node(direction)], "")
+        # `free` waits for nodes that no other fault has paused or ended, and returns them.
         free_nodes = await free(cluster, due_nodes)
         if not free_nodes:
             return conclude((), {}, ["other faults never left the next node alone"], "")
@@ -149,7 +152,8 @@ class Upgrade(BaseNemesis):
 
         evidence = await take_down(cluster, step, chosen, "stopped", stop)
         old_version = cluster.version(node)
-        if not chosen.nodes:  # Another fault has kept the node, so it was not stopped, and keeps its version.
+        # If another fault has hit the node meanwhile, it was not stopped, and keeps its version.
+        if not chosen.nodes:
             return evidence
         versions = cluster.versions[node]
         new_version = versions[versions.index(old_version) + direction]
@@ -233,8 +237,8 @@ def _proof(old_version: str, new_version: str, before: Facts, after: Facts) -> t
     if after["reported"] is not None and after["reported"] != before["reported"]:
         return f"it reports {after['reported']:.60}", ""
 
-    # Otherwise compare the checksums of the files that it runs. Files must have both gone and appeared, since a helper
-    # process may come or go at any time.
+    # Otherwise compare the checksums of the files that it runs. A proof needs both a file that is gone and a new one.
+    # One of the two alone proves nothing, since a helper process may come or go at any time.
     old_paths = [path for checksum, path in before["code"].items() if checksum not in after["code"]]
     new_paths = [path for checksum, path in after["code"].items() if checksum not in before["code"]]
     if old_paths and new_paths:

@@ -113,7 +113,7 @@ class Clock(BaseNemesis):
 
         share, jump_ms = _drift_and_jump(step)
         gained_ms = node_facts["gained_ms"]
-        # "true_ms" is the real time since the fault began.
+        # The clock should have gained the jump, or its drift (`share`) of "true_ms", the real time since the inject.
         expected_ms = jump_ms + node_facts["true_ms"] * share
         is_off = abs(gained_ms - expected_ms) > TOLERANCE * abs(expected_ms)
         complaints = [f"the clock gained {gained_ms:g} ms; expected {expected_ms:g} ms"] if is_off else []

@@ -131,13 +131,16 @@ class Chooser:
         # If no point is expected, all known points of the phase are compared instead.
         min_tries = min((tries[point] for point in expected_points or tries), default=0)
         all_were_tried = min_tries > 0
+        # Skip the points that were tried more often than that, and all expected ones. The point that is drawn below is
+        # taken out of this set again.
         skipped_points = {*expected_points, *(point for point in tries if tries[point] > min_tries)}
 
         # A crash hides the calls that would have followed it, so a start or a shutdown may have unknown points. To find
-        # them, sometimes skip all known points. A recovery has none, because every heal lets one run to its end.
+        # them, sometimes skip all known points. A recovery has no unknown points, because each heal lets one finish.
         if phase in self._unfinished_phases and all_were_tried and rng.random() < NEW_POINTS_SHARE:
             return WantedPoints("", tuple(tries), POINT_TIMEOUT_S)
 
+        # Wait in a lull for a rare point, if it is time for one or if there is nothing else to wait for.
         is_lull_due = phase == LOAD and all_were_tried and self._crashes_since_lull >= CRASHES_BETWEEN_LULLS
         if not expected_points or is_lull_due:
             lull_number = self._lulls + 1

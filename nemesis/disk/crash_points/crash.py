@@ -64,7 +64,7 @@ class Crash:
             node for node in aimed_at(cluster, step.aim) if node not in self._active_faults.silenced
         ]
         self._candidates = running_nodes
-        # Only those nodes qualify that are named, or that would crash together with a named one.
+        # If the step names nodes, only those qualify, and the nodes that would crash together with them.
         if named_nodes:
             self._candidates = [node for node in running_nodes if named_nodes & set(self._crash_group(node))]
 
@@ -82,6 +82,7 @@ class Crash:
         # In the other phases, `inject` restarts nodes to reach the point. Without candidates, it reports the miss.
         if self._phase != LOAD or not self._candidates:
             return True
+        # `wish` says at which points a node should stop. To "arm" the points makes a node's disk block there.
         wish = self._wish()
         try:
             await self._arm(self._candidates, wish)
@@ -165,9 +166,12 @@ class Crash:
         return replace(evidence, is_last=bool(refusals))
 
     async def _tolerate_refusals(self, refusing_nodes: Collection[str], *, serves: bool) -> list[str]:
-        """Return the nodes that refuse to start after their injected I/O error, which they are allowed to do.
+        """Kill the nodes that refuse to start after their injected I/O error, and return them. Mend the disks.
 
-        serves: whether the system serves clients. If it does not without these nodes, this raises TimeoutError
+        Such a refusal is allowed. But if the system then serves no clients, its data cannot be checked, so this raises
+        TimeoutError.
+
+        serves: whether the system serves clients
         """
         cluster = self._cluster
         tolerated_nodes = []
@@ -231,7 +235,8 @@ class Crash:
             await self._settle_on_point(nodes, wish, held)
             return
 
-        # A start follows a clean shutdown, and a recovery follows a kill.
+        # To reach the phase START, shut the nodes down cleanly. To reach RECOVERY, kill them. The disk calls so far are
+        # counted under the phase that the nodes were in.
         if self._phase == START:
             await cluster.stop_nodes(nodes)
             await self._count_calls(SHUTDOWN)
