@@ -93,7 +93,7 @@ class Relays:
         prepare(caller)
         pair = (self._callers.get(address, address), node)
         # A Connection needs a link for each direction. One link without delay or faults serves for both, because
-        # between hosts those act on the packets.
+        # delays and faults between hosts are applied to the packets, outside of the relay.
         link = Link(*pair, 0.0, Random(0), http2=False)
         connection = Connection(
             caller,

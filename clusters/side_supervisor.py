@@ -158,7 +158,8 @@ class SideSupervisor(Supervisor):
             caller.close()
             return
         port, packed_host = _SOCKADDR_IN.unpack(original_destination)
-        if port == RELAY_PORT:  # Otherwise the relay would dial itself without end.
+        # A call to the relay's own port was not redirected. Passing it on would make the relay call itself for ever.
+        if port == RELAY_PORT:
             caller.close()
             return
 
@@ -198,6 +199,7 @@ class SideSupervisor(Supervisor):
             self._starting[starting_ends.pop()].append(retry)
             return
 
+        # Record the calls that go over a link. `calls` reports them, and `hold_steps` uses the port.
         has_link = source == CLIENT or source in self._nodes
         if has_link:
             _, port = server

@@ -66,7 +66,10 @@ class Supervisor(Tapping, ProcessVerbs):
         seed: int,
         stores: Sequence[str] = (),
     ) -> dict[str, Any]:
-        """Lease addresses for these nodes and stores, and open the links of `dials`.
+        """Lease addresses for these nodes and object stores, and open the links.
+
+        dials:    [source, destination] for each link, where the source opens the connections
+        delays_s: [source, destination, one-way delay] for each link that has a delay
 
         Result: {"block", "grpc" and "http": {node: "ip:port"}, "links": [[source, destination, "ip:port"]]}.
         """
@@ -349,10 +352,12 @@ async def main(project: str | None) -> None:
         # A signal or an internal error has ended the supervisor, and not the harness.
         return
 
-    os.chdir("/")  # `scratch.clear` kills the processes that work in a directory that was left behind.
+    # Leave the working directory, which may be within one that `scratch.clear` is about to remove.
+    os.chdir("/")
     said_goodbye = serving.result()  # Without a goodbye, the harness was killed, and has not cleaned up.
     if project and not said_goodbye:
-        # Clear the directories meanwhile, since the removal of the project may have to wait for a killed `up`.
+        # Clear the directories in a thread meanwhile, because the removal of the project may have to wait for a
+        # Compose command that was still creating it when the harness was killed.
         Thread(target=scratch.clear, args=(scratch.UNMOUNTED_WITHIN_S, harness)).start()
         remove_after_kill(project)
     scratch.clear(0.0 if said_goodbye else scratch.UNMOUNTED_WITHIN_S, harness)

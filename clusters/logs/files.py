@@ -45,7 +45,8 @@ def find(directory: Path, wanted: Sequence[str]) -> dict[str, Source]:
     sources = {}
     for wanted_pattern in wanted:
         leading_slash = "/" if wanted_pattern.startswith("/") else ""
-        # Only * is a wildcard. One more at the end finds the rotated versions, which `log_of` then checks.
+        # Only * is a wildcard, so everything else is escaped. A final * is added to find the rotated versions too. It
+        # may match other files as well, which `log_of` then rejects.
         literal_parts = wanted_pattern.removeprefix(leading_slash).split("*")
         glob_pattern = "*".join(map(glob.escape, literal_parts)).removesuffix("*") + "*"
         for file in glob.glob(glob_pattern, root_dir=directory, recursive=True, include_hidden=True):  # noqa: PTH207

@@ -87,6 +87,7 @@ class Tail:
             else:
                 changed_names.append(name)
 
+        # Keep the progress of each file that has disappeared or changed, because it may return under another name.
         for name in list(self._progress):
             if name in changed_names or name not in files:
                 self._gone.append((name, self._progress.pop(name)))
@@ -94,13 +95,14 @@ class Tail:
         # Rotated files must come first, since their lines are older. Reverse order puts "a.log.1" before "a.log".
         changed_files = {name: files[name] for name in sorted(changed_names, reverse=True)}
         for name, file in self._opened(changed_files):
+            # A changed file may be a known one under a new name. Continue where the reading of that one ended.
             self._progress[name] = self._recognized(name, file)
             yield from self._read_rest(name, file, ended)
             is_rotated = name != self._log_of(name)
             if is_rotated:
                 self._progress[name].complete = True
 
-        # Remember only the files that went last. If an older one was not read to its end, its log may have lost lines.
+        # Forget all but the last REMEMBERED gone files. If one was not read to its end, its log may have lost lines.
         self._vanished |= self._incomplete_logs(self._gone[:-REMEMBERED])
         del self._gone[:-REMEMBERED]
 
@@ -120,7 +122,8 @@ class Tail:
         same_log = [progress for other, progress in self._progress.items() if self._log_of(other) == log]
         gone = [progress for _, progress in self._gone]
 
-        # Continue after the longest start that this file shares with any of these.
+        # Find the longest start that this file shares with a file that was read before. A mark is the position after
+        # one read, with the checksum of all bytes before it.
         marks = [_START]
         for progress in gone + same_log:
             shared_marks = progress.shared_with(file)
@@ -131,7 +134,8 @@ class Tail:
 
         end = marks[-1].offset
         start = file.seek(max(0, end - LAST_BYTES))
-        # The first mark is always the file's start, so further marks mean that the file is a known one.
+        # The first mark is always the file's start, so further marks mean that the file is a known one. Such a file
+        # counts as complete, unless `_read_rest` finds new lines in it.
         is_known = len(marks) > 1
         return _Progress(marks, file.read(end - start), complete=is_known)
 
@@ -161,7 +165,8 @@ class Tail:
             chunk = file.read(CHUNK_BYTES)
             is_full = len(chunk) == CHUNK_BYTES
             if is_full or not ended:
-                # An incomplete line is left for the next read, unless it fills the whole chunk.
+                # Leave an incomplete last line for the next read. A line that fills the whole chunk is passed on in
+                # parts, since it would never fit.
                 whole_lines = chunk[: chunk.rfind(b"\n") + 1]
                 if whole_lines or not is_full:
                     chunk = whole_lines

@@ -115,8 +115,8 @@ class VirtualLoop:
 
         Raises RestlessError if the simulated time stops advancing, and StormError if it advances too slowly.
         """
-        # Each round runs at most `most_events` events, which should take at least one simulated second.
-        # One slow round is tolerated, but not two in a row, nor one that takes under a simulated millisecond.
+        # Each round runs at most `most_events` events, and is slow if they take less than one simulated second. A
+        # single slow round is tolerated, unless it takes less than a millisecond. Two in a row are an error.
         was_slow = False
         while not task.done():
             since_ns = self.now_ns

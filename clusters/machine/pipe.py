@@ -199,8 +199,9 @@ def cancel_on_error(serving: asyncio.Task[Any]) -> None:
 
     def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        # The context has a "future" if the error comes from a task. A task that watches a process may outlive that
-        # process, so OSError and ClusterError are expected there. A callback may only meet a broken connection.
+        # Some errors are expected, and are only printed. For a task, these are OSError and ClusterError, because a task
+        # that watches a process may outlive it. For a callback, only a broken connection is expected. asyncio puts a
+        # "future" into the context if the error comes from a task.
         is_from_task = "future" in context
         expected = (OSError, ClusterError) if is_from_task else ConnectionError
         if isinstance(error, Exception) and not isinstance(error, expected):

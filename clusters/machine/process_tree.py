@@ -64,16 +64,17 @@ def family(roots: Iterable[int]) -> Tree:
     The result is {pid: parent's pid}.
     """
     entries = table()
-    # {pid: its children, and the members of its session or process group whose parents are outside of that}
-    # The id of a session or a group is the pid of the process that created it.
+    # {pid: the processes that count as its children}. Besides its real children, these are the orphans in a session
+    # or a process group that it has created. The id of a session or a group is the pid of its creator. A member is
+    # taken for an orphan if its parent is outside that session or group.
     dependants = defaultdict(list)
     for pid, entry in entries.items():
         dependants[entry.parent].append(pid)
         parent = entries.get(entry.parent)
         if parent is None or parent.session != entry.session:
             dependants[entry.session].append(pid)
-        # A shell puts a pipeline into the group of its first command. That command has not started the others, so
-        # they are not its dependants.
+        # A shell puts all commands of a pipeline into the group of the first one. They are siblings and not orphans,
+        # so they do not count as children of the first command.
         group_leader = entries.get(entry.group)
         in_pipeline = group_leader is not None and group_leader.parent == entry.parent
         if not in_pipeline and (parent is None or parent.group != entry.group):

@@ -57,7 +57,7 @@ def clear(within_s: float = 0.0, parent: int | None = None) -> None:
         pipes before it releases its locks
     """
     deadline_s = time.monotonic() + within_s
-    # We get a new parent while the last threads of the old one are still ending, so os.getppid would tell too soon.
+    # Check the parent's state, and not `os.getppid`, which changes while the parent's last threads are still ending.
     while parent is not None and process_state(parent) not in ENDED and time.monotonic() < deadline_s:
         time.sleep(_POLL_S)
     homes = [_home(location) for location in (Path(gettempdir()), MEMORY)]

@@ -35,7 +35,8 @@ NORMAL_WAIT_NS = 50_000_000
 
 def main(path: Path) -> None:
     """Append a line to the file `path` for each late timer, slow sync and long wait for a CPU, until killed."""
-    # Measure from before the file exists, and from one clock reading to the next, so that there is no gap.
+    # Each sleep is measured from the previous reading of the clock, so that no delay falls between two measurements.
+    # The first reading is taken before the file is created, for the same reason.
     now_ns = time.monotonic_ns()
     with path.open("a", buffering=1) as file, path.with_suffix(".probe").open("wb", buffering=0) as probe:
         threading.Thread(target=_time_syncs, args=(probe.fileno(), file), daemon=True).start()
@@ -53,7 +54,8 @@ def main(path: Path) -> None:
             new_waits_ns = (wait_ns - previous_waits_ns.get(pid, 0) for pid, wait_ns in waits_ns.items())
             max_wait_ns = max(new_waits_ns, default=0)
             if max_wait_ns > NORMAL_WAIT_NS:
-                # The kernel counts a wait only when it ends, so it may be longer than the time since the last sample.
+                # The kernel adds a wait to its total only when the wait ends, so the wait may have begun before the
+                # last sample. Report at most the time since that sample.
                 lag_ns = min(max_wait_ns, now_ns - sampled_ns)
                 file.write(f"[{now_ns}, {lag_ns}]\n")
             sampled_ns = now_ns

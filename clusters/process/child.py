@@ -28,8 +28,10 @@ _PID_BYTES = 4
 class Child:
     """A started command. Its output is appended to stdout.log and stderr.log in `directory`.
 
+    The command's parent is a small process called the reaper, which adopts its orphans and reports its exit code.
+
     on_exit(code): called if the command exits unexpectedly. The node's other processes are then killed
-    host:     the host on which the command runs
+    host:     the virtual host (a set of Linux namespaces) on which the command runs, if any
     daemons:  whether the command may daemonise when it runs on a host. If so, and the command exits with code 0, the
               node counts as running until its last process exits
     pid:      the command's process id
@@ -71,6 +73,7 @@ class Child:
             with reaper_socket, stdout.open("ab") as stdout_file, stderr.open("ab") as stderr_file:
                 self._forked = subprocess.Popen(
                     argv,
+                    # The mark in the environment lets `strays` find the node's processes if they are left behind.
                     env={**env, strays.MARK: str(directory.resolve())},
                     cwd=directory,
                     stdin=subprocess.DEVNULL,
@@ -123,6 +126,7 @@ class Child:
                 self._note_exit(command_code)
             return
 
+        # The reaper has exited, so no process of the node is left. Collect the reaper's exit code.
         self._loop.remove_reader(self._socket)
         self._socket.close()
         self.gone.set_result(None)
@@ -136,6 +140,7 @@ class Child:
                 code = -(code - 128)
         elif code:  # the reaper has failed or was killed, so it may have left processes behind
             strays.kill_nodes_in(self._directory)
+        # If the command's exit has not been noted, as after it has left a daemon, the reaper's code is the node's.
         if self.code is None:
             self._note_exit(code)
 
@@ -159,10 +164,10 @@ def _fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host |
     os.setpgid(0, 0)
     if host:
         _call_logging_errors(host.enter)
-        # Only a child enters the host's pid namespace. It is process 1 there.
+        # A new pid namespace applies only to children. So fork, and continue in the child, which has pid 1 there.
         if os.fork():
             os._exit(0)
-        # Later pids on the host start after this one, so they differ between starts.
+        # Let the host's next pids start after our pid outside it, so that they differ between starts of the node.
         host.number_from(_outer_pid())
 
     os.write(supervisor_fd, _outer_pid().to_bytes(_PID_BYTES, "big"))

@@ -58,6 +58,7 @@ def _files(process: Path) -> Iterator[tuple[Path, str]]:
         words += [argument, *re.split("[:=]", argument)]
 
     for word in dict.fromkeys(words):
+        # /proc links to the process's own root and working directory, which may differ from ours.
         path = process / ("root" if word.startswith("/") else "cwd") / word.lstrip("/")
         if word.endswith("/*"):  # a class path
             yield from ((jar, word[:-1] + jar.name) for jar in sorted(path.parent.glob("*.jar")))

@@ -50,7 +50,8 @@ def reap(supervisor: int, command: int) -> int:
         readable, _, _ = select.select([supervisor, wakeup_reader], [], [])
         if supervisor in readable:
             _kill_children(command if command_runs else None)
-        # Empty the pipe. The short timeout makes the loop kill again, since it may have adopted more children.
+        # Empty the pipe. Wait only briefly, because killing the children may have made us adopt their children, which
+        # the next round must kill too.
         readable, _, _ = select.select([wakeup_reader], [], [], 0.05)
         if readable:
             os.read(wakeup_reader, 4096)

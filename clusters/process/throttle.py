@@ -79,6 +79,7 @@ class Throttles:
             await asyncio.sleep(SLICE_S)
             stopped_at_s = await self._stop(name)
             ran_s = stopped_at_s - began_at_s
+            # Stop for so long that the running time is `share` of the whole.
             due_stop_s = ran_s * (1 - throttle.share) / throttle.share
             await asyncio.sleep(min(due_stop_s, LONGEST_STOP_S))
 

@@ -234,7 +234,8 @@ class WallClock:
                 if program_counter == "running":
                     return "running"
                 offset = int(program_counter, 16) - self.at
-                # A thread at a function's very start is safe, because it will execute the whole new jump.
+                # A patch overwrites the first bytes of each clock function with a jump, so no thread may be within
+                # them. A thread at a function's very start is safe, because it will execute the whole new jump.
                 if any(start < offset < start + _JUMP.size for start in image().functions):
                     inside = True
         return "inside" if inside else "free"
@@ -328,6 +329,7 @@ def parse(elf: bytes) -> Image:
     # for our data, and our code follows them.
     room = (loaded_end + CODE_AT - 1) // CODE_AT * CODE_AT
 
+    # For each clock function, build the jump to its replacement in our code, and keep the bytes that it overwrites.
     machine_code, labels = code()
     functions = {}
     for name, address in _symbols(elf).items():

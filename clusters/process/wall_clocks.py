@@ -78,6 +78,7 @@ class WallClocks:
         )
         self._faults[name] = fault
         try:
+            # Patch the clock of each process that the node has now.
             await self._spread(name, fault)
         except ClusterError:
             # Some of the processes may have the wrong clock already, so undo the fault before reporting the error.
@@ -85,6 +86,7 @@ class WallClocks:
                 await self.unskew(name)
             self._faults.pop(name, None)
             raise
+        # Keep patching the processes that start later. `fault.read` has a key for each patched process.
         fault.following = asyncio.ensure_future(self._follow(name, fault))
         return {name: {"pids": [pid for pid, _ in fault.read]}}
 
@@ -107,8 +109,8 @@ class WallClocks:
 
         async def mend(clock: WallClock) -> None:
             nonlocal has_mended
-            # `note` is true for a clock that we have patched, and saves its counters for the result. `read` is also
-            # true for a process that has only inherited the patch from its parent.
+            # Undo the patch if the process has one. `fault.note` is true if we have patched it, and also saves its
+            # counters for the result. `clock.read` finds a patch that the process has inherited from its parent.
             if fault.note(clock) or clock.read():
                 has_mended = True
                 await self._change(name, clock, clock.mend)
