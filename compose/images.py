@@ -95,7 +95,8 @@ def _build_stage(stage: str, name: str, base: str) -> None:
 def _provide_store(variables: Mapping[str, str], base: str) -> None:
     """Pull or build the object store's image, and print which server it contains.
 
-    The image gets the same tag whether it was pulled or built.
+    The image gets the same tag whether it was pulled or built. MINIO_IMAGE names the image to pull. Its special value
+    "seaweedfs" asks for an image that is built here, with only the server SeaweedFS.
     """
     requested = variables.get("MINIO_IMAGE", DEFAULT_STORE)
     name = NAMES["minio"]

@@ -85,6 +85,7 @@ class Agent(ProcessVerbs):
 
     async def beat(self, lease_s: float) -> Facts:
         """Renew the lease, and return new output and exits. An exit is reported only after all earlier output."""
+        # If no further heartbeat comes within `lease_s`, this timer kills the agent with SIGALRM.
         signal.setitimer(signal.ITIMER_REAL, lease_s)
         now_ns = time.monotonic_ns()
 
@@ -260,7 +261,10 @@ class Agent(ProcessVerbs):
     async def spawn(
         self, name: str, argv: list[str], env: dict[str, str], directory: str, **how: Any
     ) -> Facts:
-        """Start the node, in its own namespaces if the machine allows that, and follow its output from now on."""
+        """Start the node, in its own namespaces if the machine allows that, and follow its output from now on.
+
+        how: further options, which are passed on to `ProcessVerbs.spawn`
+        """
         for log in strays.LOGS:
             self._sent_bytes.setdefault(f"{name}/{log}", 0)
         argv_on_disk = await self._on_disk(argv)  # This also moves the received files onto the disk.

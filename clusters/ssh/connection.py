@@ -225,20 +225,21 @@ class Connection:
     async def _exchange_heartbeat(self) -> bool:
         """Renew the lease, and process the machine's report. Return whether the machine has more to report."""
         sent_ns = time.monotonic_ns()
-        news = await self._ask("beat", LOST_AFTER_S, lease_s=bundle.LEASE_S)
+        report = await self._ask("beat", LOST_AFTER_S, lease_s=bundle.LEASE_S)
         now_ns = time.monotonic_ns()
 
         # The quickest of the recent round trips gives the best estimate of the offset between the two clocks.
         round_trip_ns = now_ns - sent_ns
         midpoint_ns = (sent_ns + now_ns) // 2
-        self._clock_samples.append((round_trip_ns, news["now_ns"] - midpoint_ns))
+        self._clock_samples.append((round_trip_ns, report["now_ns"] - midpoint_ns))
         quickest_ns, clock_offset_ns = min(self._clock_samples)
+        # A round trip that is much slower than the quickest one shows a stall of the machine or of the network.
         late_ns = round_trip_ns - quickest_ns
         if late_ns > STALL_NS:
             self._note_lag(now_ns, late_ns)
 
         # Append new output to the local copies. The times in the machine's log of stalls are converted to our clock.
-        for name, encoded_data in news["files"].items():
+        for name, encoded_data in report["files"].items():
             if name == host.LAG:
                 # The last line may be incomplete, and is kept for the next heartbeat.
                 lag_data = self._partial_lag_line + base64.b64decode(encoded_data)
@@ -249,15 +250,16 @@ class Connection:
                 with _below(self._directory, name).open("ab") as file:
                     file.write(base64.b64decode(encoded_data))
 
-        self.disk_code = news["disk_code"]
-        if self.addresses != news["addresses"]:
-            self.addresses = news["addresses"]
+        self.disk_code = report["disk_code"]
+        if self.addresses != report["addresses"]:
+            self.addresses = report["addresses"]
             self.on_moved()
-        for exit_event in news["exits"]:
+        # The agent announces each exit at once, which raises `_unreported_exits`. The details arrive here.
+        for exit_event in report["exits"]:
             self._unreported_exits -= 1
             self.trouble = exit_event.pop("trouble")
             self.on_exit(exit_event | {"time_ns": exit_event["time_ns"] - clock_offset_ns})
-        return bool(news["has_more"])
+        return bool(report["has_more"])
 
     def _note_lag(self, time_ns: int, lag_ns: int) -> None:
         self.worst_lag_ns = max(self.worst_lag_ns, lag_ns)

@@ -70,6 +70,8 @@ class Fleet:
         The test connections use the nodes' ports, which must be free. The addresses of the SSH connections cannot be
         used instead, because behind a jump host or NAT they belong to other machines.
         """
+        # Each agent listens at its node's address in `listen`. The callers connect to the one in `dialled`, which
+        # differs behind NAT.
         await self._choose_addresses()
         bound_ports = await self.each(
             lambda node, connection: connection.ask(

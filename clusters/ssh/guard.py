@@ -75,6 +75,7 @@ def main(token: str, folder: str, path: str, connection: str) -> None:
         busy_message = "another run holds it; wait for that run, or for 20 s if its harness is gone"
         stack.enter_context(hold("machine", FREE_WITHIN_S, busy_message))
 
+        # The clean-up runs in reverse order: kill the agent, remove the link, kill the node, and remove the folders.
         stack.callback(_remove_if_empty, scratch.own_directory())
         work = Path(stack.enter_context(scratch.temporary()))
         stack.callback(_clean_up, work)
@@ -86,7 +87,8 @@ def main(token: str, folder: str, path: str, connection: str) -> None:
         agent = stack.enter_context(subprocess.Popen(command, env=env, cwd=work / "code"))
         stack.callback(agent.kill)
         code = agent.wait()
-        if code == -signal.SIGALRM:  # The agent's timer has expired, which each heartbeat restarts.
+        if code == -signal.SIGALRM:
+            # Each heartbeat restarts a timer in the agent. That timer has expired.
             raise ClusterError(
                 "the machine got no heartbeat from the harness in time, so it has ended all faults and nodes"
             )

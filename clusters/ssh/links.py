@@ -33,6 +33,7 @@ class MachineLinks(Links):
 
         That includes those between machines, since one machine may be the jump host of another.
         """
+        # `follow` tells each shaper the addresses of the other machines.
         await every(
             [
                 self.follow(),
@@ -80,6 +81,7 @@ class MachineLinks(Links):
         # The request is `harm`, with {fault: setting}, or `heal`, with a list of faults.
         faults = arguments["faults"]
         if verb == "harm" and "delay" in faults:
+            # `_ping` needs this to know how long to wait for an answer.
             extra_ms, jitter_ms = faults["delay"]
             self._longest_delay_s = max(self._longest_delay_s, (extra_ms + jitter_ms) / 1e3)
         # Different faults on one link may be injected at different ends, so each fault is sent by itself.

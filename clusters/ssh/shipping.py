@@ -69,9 +69,8 @@ class Shipping:
         for folder in {*import_folders, *script_folders}:
             sources += _modules(Path(folder))
         files = {self._remote_path(file): file for file in sources}  # {path on the machine: local file}
-        files |= {
-            file: file for file in self._files_in_outbox(outbox)
-        }  # These have the same path on both sides.
+        # The files in `outbox` have the same path on both sides.
+        files |= {file: file for file in self._files_in_outbox(outbox)}
 
         # Replace each local path in the command and its environment with the machine's path.
         remote_paths = {path: self._locations[path] or path for path in installed_files}

@@ -92,6 +92,7 @@ class Described(ABC):
         self.leader_deadline_s = 2 * max(1.0, self.options.failover_s or 0.0)
         self._ask_timeout_s = max(0.5, self.options.timeout_s / 4)  # of `leads` and `members`
         self._random = Random(f"{seed}/any-node")
+        # This calls the user's functions: async ones on the event loop, and the others in threads.
         self._calls = Calls()
         # Gets the settings that a node is about to start with, since they may hold secrets.
         self.on_start: Callable[[Mapping[str, object]], None] = lambda settings: None
@@ -237,6 +238,8 @@ class Described(ABC):
     async def _until_usable(self) -> None:
         """Wait until one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
         self.logs.start()
+        # `prepare` usually runs once a node leads. Some systems have no leader until `prepare` has formed the cluster,
+        # so it is also tried when no leader has appeared within `leader_deadline_s`.
         is_prepared = self.description.prepare is None
         prepare_without_leader_at_s = time.monotonic() + self.leader_deadline_s
         prepare_error = ""
@@ -476,7 +479,8 @@ class Described(ABC):
                 raise
             except Exception as error:
                 error_text = f"; last: {describe(error)}"
-                # Our own timeout at the deadline must not replace an earlier error, which says more.
+                # Remember the error, and since when it has stayed the same. At the deadline, the error is our own
+                # timeout, which must not replace an earlier error, because that one says more.
                 if error_text != last_error and (time.monotonic() < deadline_s or not last_error):
                     last_error = error_text
                     same_error_since_s = time.monotonic()

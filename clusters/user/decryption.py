@@ -55,10 +55,9 @@ class Decryption:
         directory: Path,
         ask: Callable[..., Awaitable[Facts]],
     ) -> None:
-        ends = {
-            CLIENT: CLIENT,
-            **roles,
-        }  # {node: its role}. CLIENT is the test itself, which can only be a caller.
+        # {node: its role}. CLIENT is the test itself, which can only be a caller.
+        ends = {CLIENT: CLIENT, **roles}
+        # Each end in `named` must be the name of a role or of a node.
         try:
             expect_roles("decrypt", named, dict.fromkeys([*ends.values(), *ends]))
         except ValueError as error:

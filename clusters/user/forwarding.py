@@ -17,7 +17,8 @@ from crosswind.system.interface import Address
 def bind_published(service: str, port: int) -> list[socket.socket]:
     """Return listeners on this port of 127.0.0.1 and, if the machine has IPv6, of ::1.
 
-    Raises ClusterError if the port is in use. It does not connect to the program that uses the port.
+    Raises ClusterError if the port is in use. The program that uses the port is not contacted.
+    service: the service that publishes the port, for error messages
     """
     with contextlib.ExitStack() as on_failure:
         listeners = []

@@ -67,7 +67,8 @@ class Layout:
         """
         system = Description.of(system)
         roles = {node: (services or {}).get(node, NODE) for node in nodes}
-        # {role: its nodes}. A system that starts its nodes with one `start` method has no such groups.
+        # {role: its nodes}. `way` tells how the class defines its nodes. With "start", a single `start` method starts
+        # them all, and there are no such groups.
         groups = {} if system.way == "start" else system.roles or {}
         for role, members in groups.items():
             if not isinstance(members, (tuple, list)) or not set(members) <= set(nodes):

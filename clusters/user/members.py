@@ -95,8 +95,8 @@ class Members(Roles):
     async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
         """Remove a node from the membership, wait for the other nodes to agree, and kill it.
 
-        The system may refuse to remove a running node, because other nodes have only just recovered. In that case the
-        node is killed first.
+        The system may refuse to remove a running node, for example because other nodes have only just recovered. Then
+        the node is killed first, and the removal is requested again.
         disturbed: returns whether another fault is active. The default, `bool`, returns False
         Return {name: details of the kill, the refusal if any, and the member lists before and after}.
         """
@@ -111,8 +111,8 @@ class Members(Roles):
             if not agreement.has_begun:  # No list shows the removal yet, so ask for it again.
                 await self._ask_another(self.description.remove, name)
             lists = await self._lists_of_members()
-            is_missing = [name not in members for members in lists.values()]
-            return agreement.is_over(lists, has_begun=any(is_missing), is_complete=all(is_missing))
+            lacks_node = [name not in members for members in lists.values()]
+            return agreement.is_over(lists, has_begun=any(lacks_node), is_complete=all(lacks_node))
 
         await self._wait_until(
             has_left, lambda: f"{name} is still a member", what=f"{name} to leave the cluster"
@@ -137,7 +137,9 @@ class Members(Roles):
         agreement = _Agreement(self.options.catch_up_s, disturbed)
 
         async def has_joined() -> bool:
-            # `add` and `promote` are repeated until the new node lists itself as a member.
+            """Take the steps of a join once more, and return whether the wait for the nodes' agreement is over."""
+            # The steps are `add`, the node's start, and `promote`. `add` and `promote` are repeated until the new node
+            # lists itself as a member, which sets `agreement.has_begun`.
             if not agreement.has_begun:
                 await self._ask_another(self.description.add, name)
             result["pid"] = (await self._start_node(name))["pid"]
@@ -156,7 +158,8 @@ class Members(Roles):
                 what=f"{name} to become a member",
             )
         except ClusterError:
-            # If the system has accepted the node but still disagrees about it, that goes into the result.
+            # The wait has failed. If the system accepted the node long ago and the lists still differ, that is a
+            # finding about the system, and goes into the result. Otherwise it is an error.
             if not agreement.has_left_behind(name, await self._lists_of_members(joining=name)):
                 raise
 

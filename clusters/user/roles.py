@@ -260,6 +260,8 @@ class Roles(Described, Supervised):
             start = checked(await self._calls.call(start_method, node, self._nodes_seen_by(node.role)), name)
         except PlaceholderError as error:
             raise ClusterError(str(error)) from None
+
+        # At the first start, write the files that the class has asked for, such as configuration files.
         if node.first_start:
             self._without_files.discard(name)
             self._initial_files[name] = list(map(str, start.files))
@@ -270,6 +272,7 @@ class Roles(Described, Supervised):
         # Tell the harness the settings, because they may hold secrets that it must mask.
         self.on_start({**start.files, "env": env, "command": command})
 
+        # The supervisor leaves a running node alone, and then returns the same pid as "pid" and as "was_pid".
         log_sizes = self._outputs[name].sizes()
         self._earlier_log_sizes[name] = log_sizes
         self._down.discard(name)

@@ -56,7 +56,8 @@ def command_of(how: Start, *, first: bool, is_root: bool | None = None) -> list[
         command = ["sh", "-c", f'{shlex.join(setup)} && exec "$@"', "setup", *command]
     if is_root is None:
         is_root = os.geteuid() == 0
-    if how.root or not is_root:  # Only a server that refuses root, and that root starts, needs another user.
+    # `root=False` marks a server that refuses to run as root. If root starts it, it must run as the user `nobody`.
+    if how.root or not is_root:
         return command
     if shutil.which("unshare") is None:
         raise ClusterError(

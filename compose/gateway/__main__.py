@@ -53,6 +53,8 @@ def run(config: Config) -> None:
     one_way_ns = links.one_way_ns(config)
     backend = netem.choose(config.backend, {setup.device_name(pair): ns for pair, ns in one_way_ns.items()})
     base_ns = one_way_ns if backend == "tun" else dict.fromkeys(one_way_ns, 0)
+    # A site is one container of the cluster. Each ordered pair of sites in different clouds gets a link. A crossing is
+    # the TUN device between two clouds, with a default link for the packets of other addresses.
     site_links = links.site_links(config, base_ns)
     crossings = [
         Crossing(tun, mtu_bytes, links.new_link(config, "->".join(pair), base_ns[pair]))

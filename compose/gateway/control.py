@@ -83,6 +83,7 @@ class ControlServer:
             except (BlockingIOError, InterruptedError):
                 continue
             except OSError:
+                # The connection is broken, or the request is too long. Drop the client's work, so that it is closed.
                 client.finished = True
                 client.requests.clear()
                 client.answers.clear()

@@ -90,7 +90,10 @@ class Delayer:
                 self._hold(crossing, packet)
 
     def _hold(self, crossing: Crossing, packet: bytes) -> None:
-        """Decide the packet's fate on its link, count that, and queue its copies until they are due."""
+        """Decide what happens to a packet on its link, count that, and queue the packet until it is due.
+
+        The decision is a `Fate`. Its `copies` is 0 for a dropped packet, 1 normally, and 2 for a duplicated one.
+        """
         link = self._links.get(packet[_ADDRESSES], crossing.link)
         now_ns = time.monotonic_ns()
         fate = link.shape.fate(now_ns, len(packet))

@@ -73,9 +73,9 @@ def forbid_forwarding(published: Sequence[Published], edge: Leg | None) -> None:
     run(["iptables-restore", "--noflush"], stdin=firewall(published, edge))
     if edge is None:
         return
-    # The engine's DNS keeps rules of its own in POSTROUTING, so it cannot be flushed as the other chains are.
-    # Masquerade the connections to published ports, so that their replies come back through the gateway. The rule is
-    # added (-A) only if a check (-C) does not find it.
+    # Masquerade the connections to published ports, so that their replies come back through the gateway.
+    # The engine's DNS has its own rules in POSTROUTING, so that chain must not be flushed like the others. To avoid a
+    # duplicate, the rule is added (-A) only if a check (-C) does not find it.
     masquerade_rule = [
         "POSTROUTING",
         "!",

@@ -46,6 +46,7 @@ def firewall(home: Leg | None, foreign: Iterable[Leg]) -> str:
     if home:
         open_devices.append(home.device)
 
+    # In our two chains, RETURN lets a packet go on, and the last rule drops all other packets.
     lines = ["*filter", ":FORWARD DROP [0:0]"]
     for chain, device_flag, peer_flag in ((incoming, "-i", "-s"), (outgoing, "-o", "-d")):
         lines.append(f":{chain} - [0:0]")

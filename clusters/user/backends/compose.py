@@ -125,10 +125,12 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             raise ClusterError("the cluster has already been started")
         engine = await asyncio.to_thread(Engine)
         slot = await asyncio.to_thread(free_slot, engine)
+        # {node: its container's name}. `_locate_nodes` fills this in once the containers exist.
         names: dict[str, str] = {}
         containers = Containers(engine, names.__getitem__, self._started, _on_node_end)
         if self._disks:
             containers.disks = self._disks
+            # Before a disk fault begins or ends, an earlier crash is recorded, so that the fault does not excuse it.
             self._disks.look = containers.note_crash
         project = _Project(engine, slot, containers, names)
         self._project = project
@@ -337,7 +339,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
             ends = {CLIENTS: machine_of(containers.values())}
             for node, member in project.members.items():
-                # In the end, only the containers that are not nodes remain.
+                # Each node is removed from `containers`, so that after the loop it holds only the other containers.
                 container = containers.pop(member)
                 project.names[node] = _container_name(container)
                 project.followers[node] = [

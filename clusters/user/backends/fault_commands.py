@@ -116,7 +116,8 @@ class Act:
         """
         deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
         while self.is_open:
-            # Repeat `undo` until it has succeeded once. None means that its result was inconclusive.
+            # `undone` is True if `undo` has succeeded, now or earlier, False if it has failed, and None if its result
+            # is inconclusive. It is run again until it has succeeded once, or until the fault is known to be over.
             undone = self._is_undone or await self._run("undo")
             if undone:
                 self._is_undone = True
@@ -195,6 +196,7 @@ def fill(template: str, words: Mapping[str, object]) -> str:
             quote = _open_quote(command)
             command += f"{quote}{quoted_text}{quote}"
         elif conversion == "r":
+            # The text needs no quoting, and the template asks for its repr, as in {name!r}.
             command += repr(value)
         else:
             command += text

@@ -59,6 +59,7 @@ class HostsCluster(HasNetwork, SystemCluster):
         await self._network.move(self._switch.ends)
         await self._ask("open_processes")
 
+        # A scripted test also gets relays. Through their addresses, it can reach the nodes without meeting any fault.
         if self._is_scripted:
             self._network.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
             ends = {name: asdict(end) for name, end in self._switch.ends.items()}

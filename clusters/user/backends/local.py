@@ -109,6 +109,7 @@ class SystemCluster(Members, Versions, HasPoints):
         try:
             if not is_open:
                 await self._open()
+            # If `decrypt` names links, the proxies begin to terminate TLS on them around this block.
             async with self.decryption.starting(self._peer_nodes, self.external):
                 await self._start_roles()
                 await self._until_usable()
@@ -151,6 +152,7 @@ class SystemCluster(Members, Versions, HasPoints):
         # `harmless` lists the traffic that may bypass the links without a complaint, such as idle UDP sockets.
         harmless = self.description.harmless
         idle_udp = [f"udp:{name}" for name in self.nodes if self._descriptions[name].idle_udp]
+        # This request makes the supervisor open the proxies' listeners, one for each port of each node.
         return await self._ask(
             "open_doors",
             nodes=list(self.nodes),
@@ -164,8 +166,9 @@ class SystemCluster(Members, Versions, HasPoints):
             external={
                 name: await _resolve_host(name, host_name) for name, host_name in self.external.items()
             },
-            # On these links, the server need not see the caller's own address, since only nodes of the same role dial
-            # back. The calls come from 127.0.0.1, which Redis and PostgreSQL admit by default.
+            # These are the links between different roles. On them, the server need not see the caller's own address,
+            # because only nodes of the same role dial back. So the calls come from 127.0.0.1, which Redis and
+            # PostgreSQL admit by default.
             anonymous=[(a, b) for a in self.nodes for b in self.nodes if self.roles[a] != self.roles[b]],
             binds_all=[name for name in self.nodes if self._descriptions[name].binds_all],
         )

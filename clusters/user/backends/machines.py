@@ -94,7 +94,8 @@ class SshCluster(HasNetwork, SystemCluster):
         self._why_no_links = "network faults need a running cluster"
         self._following: set[asyncio.Task[None]] = set()
         self._cleanup = contextlib.ExitStack()
-        # Create the cached property now. `_data_dir` later becomes a link, and the copies must outlast that link.
+        # `logs` is a cached property, and this line evaluates it now. It thus keeps its copies of the logs under the
+        # real `_data_dir`, and not under the link that later replaces that path and is removed at the end.
         self.logs = self.logs
         self._shipping = {
             node: Shipping(
@@ -152,7 +153,8 @@ class SshCluster(HasNetwork, SystemCluster):
         await fleet.each(lambda _, machine: machine.ask("name_nodes", addresses=fleet.dialled))
         self._cleanup.enter_context(names.resolving(fleet.dialled, self._hosts_file))
 
-        # The links are set up whenever that is possible. If it is not, only a run that needs them fails.
+        # Network faults need the ability "links" on all machines, and a distinct source address for each machine
+        # (`confusion`). They are set up whenever that is possible. If it is not, only a run that needs them fails.
         self._why_no_links = refusal(lacking, ["links"]) or fleet.confusion()
         if not self._why_no_links:
             self._links = MachineLinks(fleet)

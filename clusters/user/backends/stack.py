@@ -95,7 +95,10 @@ class StackCluster(SystemCluster):
         return super().offers(system) - {"throttle", "members", "versions"}
 
     def layout_of(self, system: Any, nodes: Sequence[str]) -> Layout:  # type: ignore[override]
-        """Read the file, and return its containers. Their ports are known only once they run."""
+        """Read the Compose file into `stack` and `_services`, and return the layout of the containers that are nodes.
+
+        The layout has no ports, because these are known only once the containers run.
+        """
         self.stack = holders.stack_of(system)
         self._services = holders.containers_of(self.stack)
         roles = {
@@ -122,21 +125,22 @@ class StackCluster(SystemCluster):
 
         # A holder is a sleeping container that owns a service's network namespace. The holders may still run from an
         # earlier cluster. Then only the services' containers must be created again.
-        held = holders.take(self.stack)
-        self._holders = held
-        is_new = not held.running
+        project = holders.take(self.stack)
+        self._holders = project
+        is_new = not project.running
         if is_new:
-            await held.create(self._data_dir)
+            await project.create(self._data_dir)
 
-        # The supervisor's imports take about as long as the engine's remaining work, so the two run together.
+        # The supervisor's imports take about as long as the engine's remaining work, so the two run together. That work
+        # is to start new holders, or to create the services' containers beside the holders that already run.
         log = self._data_dir / "supervisor.log"
-        side = held.container(SIDE)
-        booting = asyncio.create_task(sidecar.start_supervisor(held.engine, side, log, is_new=is_new))
+        side = project.container(SIDE)
+        booting = asyncio.create_task(sidecar.start_supervisor(project.engine, side, log, is_new=is_new))
         try:
             if is_new:
-                await held.start()
+                await project.start()
             else:
-                await held.create(self._data_dir)
+                await project.create(self._data_dir)
         finally:
             self._supervision = Supervision(
                 await booting, log, self._note_exit, self._fail, self._on_notification
@@ -144,15 +148,15 @@ class StackCluster(SystemCluster):
 
         if is_new:
             # "exits" are the addresses outside the cluster that the container may connect to.
-            for name, holder in held.running.items():
+            for name, holder in project.running.items():
                 holder["exits"] = await enclosure.resolve(
-                    held.engine, held.holder(name), self._may_reach(name)
+                    project.engine, project.holder(name), self._may_reach(name)
                 )
         harmless = self.description.harmless
         await self._ask(
             "open_stack",
             timeout_s=60.0,
-            holders=held.running,
+            holders=project.running,
             nodes={name: self._for_supervisor(name) for name in self.nodes},
             is_new=is_new,
             certificate=self.stack.certificate,
@@ -202,6 +206,7 @@ class StackCluster(SystemCluster):
 
         async def start(name: str) -> None:
             needed_services = readiness.needs(self.stack, self._services[name].name)
+            # `tasks`, which is created below, has the task that starts each container.
             dependencies = [
                 task for other, task in tasks.items() if self._services[other].name in needed_services
             ]
@@ -224,6 +229,7 @@ class StackCluster(SystemCluster):
         await self.hear_exits()
         self._is_up = True
         self.restarts.clear()  # Many programs exit and restart until their dependencies are up. That is no finding.
+        # A service that has exited with code 0 during the start is a one-off job, and no longer counts as a node.
         self.nodes = tuple(name for name in self.nodes if name not in self._finished_jobs)
         self.roles = {name: self.roles[name] for name in self.nodes}
         for name in self.nodes:  # a program may have opened more ports since it was ready
@@ -396,8 +402,8 @@ class StackCluster(SystemCluster):
             )
             return False
         if service.kind == "rabbitmq" and rabbitmq_census.PORT not in open_ports:
-            # Our census counts the queues' messages through this port. Some images never open it, so wait for it
-            # only for a while.
+            # Crosswind counts the queues' messages through this port (rabbitmq_census.py). Some images never open it,
+            # so wait for it only for a while.
             listening_since_s = self._listening_s.setdefault(name, time.monotonic())
             return time.monotonic() - listening_since_s > BUSY_S
         if expected_ports:
@@ -406,8 +412,9 @@ class StackCluster(SystemCluster):
             # A published port may be meant for a debugger, and never open. So wait for all of them only briefly.
             return open_ports >= set(service.published) or waited_s > PORT_S
 
-        # The service has no known port. If it looks like a server, give it a moment to open one. EXPOSE alone is no
-        # sign of that, because workers inherit it from a shared image. But hardly any service waits for a worker.
+        # The service has no known port. If it looks like a server, give it a moment to open one. It looks like one if
+        # its image has EXPOSE and another service depends on it. EXPOSE alone is not enough, because workers inherit
+        # it from a shared image.
         may_serve = self._images[name].get("ExposedPorts") and readiness.conditions(self.stack, service.name)
         is_undecided = not self._is_up and not open_ports and not service.kind
         if may_serve and is_undecided and waited_s <= PORT_S:
@@ -459,7 +466,7 @@ class StackCluster(SystemCluster):
             return {"pid": self._pids[name], "was_pid": self._pids[name]}
         await self.logs.read([name], ended=True)  # A start may overwrite the logs.
         self._ordered_to_end.discard(name)
-        # The output of earlier starts no longer counts.
+        # Mark the current ends of the logs, so that the output of earlier starts is not taken for that of this one.
         self._outputs[name].begin(self._outputs[name].sizes())
         self._starting.add(name)
 

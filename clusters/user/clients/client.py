@@ -198,7 +198,10 @@ class UserClient:
     async def _connect(self) -> Any:
         """Construct and return the user's client, within a separate timeout_s.
 
-        A failure raises Fail, since no operation has been sent yet.
+        A failure raises Fail, since no operation has been sent yet. There are three outcomes:
+        - The constructor returns in time. Its client is returned.
+        - It raises an error of `uncertain`, such as a refused connection. That error is turned into Fail.
+        - It takes too long. This raises SlowConnect, which is a Fail, and the late client is closed.
         """
         timeout_s = self._options.timeout_s
         started_s = time.monotonic()
@@ -225,10 +228,12 @@ class UserClient:
         except self.uncertain as error:
             raise Fail(f"{NO_CONNECTION} to {self._assigned_node}: {describe(error)}") from None
         else:
-            # No timeout can interrupt a constructor that blocks the event loop, so its time is checked afterwards.
+            # No timeout can interrupt an async client's constructor, because it blocks the event loop. So its time is
+            # checked afterwards. If it was too slow, `_client` stays set, and `_operate` closes it after the Fail.
             if not self._is_async or time.monotonic() - started_s <= timeout_s:
                 return self._client
-        # Both an overdue constructor and one that has blocked the event loop for too long end here.
+
+        # The constructor took too long.
         raise SlowConnect(
             f"{NO_CONNECTION} to {self._assigned_node}: connecting took over timeout_s ({timeout_s:g} s)"
         )

@@ -187,8 +187,8 @@ class _ThreadRunner:
         self, work: Work, context: contextvars.Context, result: Any, error: BaseException | None
     ) -> Blocking | None:
         """Send the coroutine `result`, or raise `error` in it. Return its next blocking call, or None at its end."""
-        # Poll for the lock. A thread that blocks on a lock gets it while it lacks the GIL. The next thread must then
-        # block too, and the queue never empties (a lock convoy).
+        # Poll for the lock instead of blocking on it, to avoid a lock convoy. A blocked thread would get the lock
+        # before it has the GIL, and hold it while it waits for the GIL. The next threads would then block too.
         pause_s = 0.0001
         while not self._run_lock.acquire(False):
             time.sleep(pause_s)
