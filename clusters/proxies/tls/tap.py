@@ -161,8 +161,8 @@ class DecryptingTap(Tap):
         for_server, fate = self._relay("request", b"")
         if fate:
             return for_server, fate
-        # Send the server's bytes now and do not return them, because the replies may cause more bytes for the server,
-        # which must come later.
+        # Send these bytes now instead of returning them, because relaying the replies may cause more bytes for the
+        # server, which must come later.
         self._encrypted_wire.send("request", for_server)
         # Relay what the server has sent meanwhile. Unlike `send`, `resume` also carries out a fate.
         self._encrypted_wire.resume("reply", *self._relay("reply", b""))
