@@ -189,7 +189,7 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
     """Format a row change as one line without secrets, such as "update id=1, balance=90 (was 100)".
 
     first: the columns or JSON paths to show first
-    beside: long values are shown where they differ from this row's, outside the masked parts
+    beside: the row with which this one is compared. A long value is cut around its first difference from that row
     """
     change = fact.change
     other_row = dict(leaves(beside.change.new)) if beside else {}
@@ -217,6 +217,7 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
         # A long value is cut around its first difference from the row `beside`, or else from its own old value.
         other_text = _redacted(fact.table, path, other_row.get(path, old_leaf))
         excerpt = _masked_excerpt(fact, path, new_text, other_text)
+        # If the two rows differ in a long value but their excerpts look the same, say so.
         is_compared = without_tokens(path) in first and path in other_row and other_row[path] != new_leaf
         is_long = len(new_text) > _MAX_VALUE_LENGTH
         if is_compared and is_long and excerpt == _masked_excerpt(fact, path, other_text, new_text):

@@ -47,7 +47,8 @@ def of_file(table: str, name: str, old: Row | None, new: Row | None) -> Iterator
     """Yield the changes between two contents of a file. A content has "text" (None if binary), "bytes" and "content".
 
     "content" is a digest. `old` or `new` is None if the file does not exist. Usually the whole file is one row. But
-    lines that were only added or only removed are rows of their own, so that a doubled one shows under any mask.
+    if lines were only added or only removed, each is a row of its own. A line that was written twice then shows as an
+    extra row, even if its text is masked because it varies between runs.
 
     name: the file's name within its table; "" if the table has only this file
     """
@@ -134,6 +135,7 @@ def parts_of(change: Change) -> set[Part]:
 
     old_lines = set(old_text.splitlines())
     new_lines = set(new_text.splitlines())
+    # If no line has stayed, the file was replaced as a whole, and so cannot be divided.
     if old_lines.isdisjoint(new_lines):
         return set()
     return {("line", _shape(line)) for line in old_lines ^ new_lines}
@@ -169,8 +171,9 @@ def _shape(text: str) -> str:
 class Tables:
     """Turns the rows of SQLite tables into changes, and masks the keys that SQLite has generated.
 
-    A reset turns the next rowid back, so no run would show that it depends on the order of the inserts.
-    The first inserts into a table show who chooses its keys, since a later retry may leave holes.
+    Every reset also resets SQLite's next rowid. So generated keys are equal in all runs without faults, and no such run
+    reveals that they depend on the order of the inserts. Whether SQLite generates a table's keys is decided from the
+    first inserts that are seen, since a later retry may leave holes among the keys.
     """
 
     def __init__(self) -> None:

@@ -136,12 +136,13 @@ class Links:
         expected = _Graph(wanted, self._masks)
 
         for column, tables in links.items():
-            # The first table describes the difference, so the column's own table comes last.
+            # Only the first table is used to describe a difference. Another table is preferred to the column's own.
             families_by_table = [
                 (actual.families(column, table), expected.families(column, table))
                 for table in sorted(tables, key=lambda table: (table == column.table, table))
             ]
-            # A link is wrong if some family is unexpected and another is missing, so that a row has changed its family.
+            # A link is wrong if a row refers to another parent than expected. That shows as one family (a parent with
+            # the rows that refer to it) that is unexpected, together with one that is missing.
             is_wrong_for_all = all(got - usual and usual - got for got, usual in families_by_table)
             if is_wrong_for_all:
                 got, usual = families_by_table[0]

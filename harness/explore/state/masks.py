@@ -140,7 +140,10 @@ class Masks:
                     self._views.clear()
 
     def _learn_parameters(self, states: Sequence[State]) -> None:
-        """Mask each varying parameter of a URL by itself, so that a signature does not hide where its link leads."""
+        """Learn a separate mask for each varying parameter of a URL.
+
+        Otherwise a random signature would get the whole URL masked, and hide where the link leads.
+        """
         # {((table, key, path), the name of a parameter): for each run, its values}
         parameters: dict[tuple[tuple[str, str, str], str], list[list[str]]] = defaultdict(
             lambda: [[] for _ in states]
@@ -232,8 +235,9 @@ class Masks:
             is_now = -_DAY_S < (_seconds(new_time) or 0) - time.time() < _CLOCK_SLACK_S
             is_computed = is_same and not is_now
             self._is_computed[column] = is_computed and self._is_computed.get(column, True)
-            # Early runs lack a renewal while the old time is still the current second.
-            # So a column is unsteady only if a run without the renewal follows a run with it: a False after a True.
+            # The first runs may show no renewal only because the old time is still the current second. So a column is
+            # unsteady only if a run without the renewal follows a run with it. The list is then not sorted, because a
+            # False follows a True.
             if is_updated_by_run != sorted(is_updated_by_run):
                 self._unsteady.add(column)
 
@@ -365,7 +369,10 @@ class Masks:
         return f"<time{days:+}d>" if days not in (-1, 0) else "<time>"
 
     def _times(self, state: State) -> tuple[set[str], _TimeUpdates]:
-        """Return the times that count exactly if all runs have them, and the updates from one time to another."""
+        """Return two things about one run: the times that may be fixed data, and the updates from one time to another.
+
+        A time of the first kind is compared exactly, and not masked, if every run has it.
+        """
         exact_times = set()
         updates = _TimeUpdates()
         for change in state:

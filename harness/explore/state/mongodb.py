@@ -111,8 +111,9 @@ class Documents:
             for name, usage in self._command("top")["totals"].items()
             if "." in name and not _SERVER_COLLECTION.fullmatch(name)
         }
-        # `top` misses three things. A restart clears its counts, and an expiry is no write: both change the epoch, and
-        # all collections are read. A commit is no write either: after one, the written collections are read again.
+        # The write counts of `top` miss three things. A restart clears the counts, and the expiry of a document is not
+        # counted. Both change `epoch`, and then all collections are read. The commit of a transaction is not counted
+        # either. After a commit, all collections that were written since the last reset are read again.
         epoch = status["pid"], status["metrics"]["ttl"]["deletedDocuments"]
         commits = status.get("transactions", {}).get("totalCommitted")
 
@@ -165,8 +166,8 @@ class Documents:
             listing, indexes = self._definitions.get(name, ({}, []))
             if name in self._present:
                 current_listing = self._present[name]
-                # "info" holds the collection's UUID, so it differs if the collection was made again. A reset
-                # gives such a collection its options and its indexes back, so they are listed as if they were there.
+                # "info" holds the collection's UUID, so it differs if the collection was dropped and created again.
+                # A reset will restore its earlier options and indexes, so those are still listed.
                 is_replaced = listing.get("info") != current_listing["info"]
                 if is_replaced or name in changed:
                     lost_indexes = indexes if is_replaced else []

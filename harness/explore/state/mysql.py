@@ -561,7 +561,7 @@ class MysqlServer:
         if not self._dropped_triggers:
             self._check_schema()
         # The application's triggers must not fire for our writes, so they are dropped on the tables to be written.
-        # Without counters the connection is new, and the list of triggers may be out of date, so assume there are some.
+        # `_counters` is empty after a new connection. The list of triggers may then be stale, so assume there are some.
         may_have_triggers = not self._counters or any(
             not trigger.startswith("crosswind_") for _, trigger, _ in self._triggers
         )
@@ -589,8 +589,9 @@ class MysqlServer:
     def _lock(self, target: Delta) -> dict[str, dict[_Row, int]]:
         """Begin a transaction that locks the logs and the rows to reset. Return the rows to write, by table.
 
-        The logs are free once all transactions that have written have ended, so none can commit after the reset.
-        At first we poll for the locks: to wait could close a deadlock, and the server may abort the application's side.
+        The logs can be locked only once every transaction that has written has ended. So no such transaction can commit
+        after the reset. At first we poll for the locks and do not wait for them, because waiting could complete a
+        deadlock, and the server might then abort the application's transaction.
         """
         suspects = self._begin()
         poll_until_s = time.monotonic() + LOCK_TIMEOUT_S / 4
@@ -637,7 +638,8 @@ class MysqlServer:
     def _write(self, name: str, needed: dict[_Row, int], delta: dict[_Row, int]) -> bool:
         """Make a table differ from the snapshot by `delta`. Return whether all of it was written.
 
-        needed: {a row: how many copies to add, or to remove if negative}. All rows with their locators are written anew
+        needed: {a row: how many copies to add, or to remove if negative}. Every row that has the same locator as one of
+                these is deleted and inserted again
         """
         table = self._tables[name]
         locators = set(map(table.locator, needed))
@@ -645,7 +647,8 @@ class MysqlServer:
             self._snapshot_rows_at(table, locators),
             {row: count for row, count in delta.items() if table.locator(row) in locators},
         )
-        # A heap stores reinserted rows at its end, which loses their order. Only a whole rewrite restores it.
+        # A heap is a table without a primary key, or outside InnoDB. It stores reinserted rows at its end, which loses
+        # their order. Only a rewrite of the whole table restores that order.
         if table.is_heap and rows:
             self._unsorted.add(name)
 

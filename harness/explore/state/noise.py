@@ -117,7 +117,7 @@ def without(view: View, patterns: Iterable[Pattern], used: set[Pattern] | None =
         matches = [pattern for pattern in by_table[fact.table] if pattern.fits(fact)]
         if used is not None:
             used.update(matches)
-        # A pattern without a path hides the whole row.
+        # A pattern without a path hides the whole row. Otherwise keep the row, without the paths that are hidden.
         if all(pattern.path for pattern in matches):
             remainder = fact.without({pattern.path for pattern in matches})
             if remainder:

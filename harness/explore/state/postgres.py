@@ -314,8 +314,8 @@ class Database:
     def _read(self) -> Delta:
         """Return the delta, with the rows of the log in the order in which they were written."""
         # An entry is (table, row, copies, time). A table whose log is not trusted is compared with the snapshot: its
-        # current rows count once, and its rows in the snapshot and in the log are subtracted. On a new connection the
-        # catalog is not known yet, so this waits for the second read below.
+        # current rows are added, and its rows in the snapshot and in the log are subtracted. On a new connection the
+        # catalog is not known yet, so no table is compared. The recursive call below then does that.
         has_read_catalog = self._ddl_count is not None
         compared_tables = self._present.keys() - self._logged - self._altered if has_read_catalog else ()
         parts = [f"select * from {_LOG}"] + [
@@ -336,7 +336,8 @@ class Database:
             self._ddl_count = ddl_count
             return self._read()
 
-        # A reset empties the log, so the log adds to the delta at that time. Compared tables need no such offset.
+        # Each reset empties the log, so the delta is the delta at that reset (`_offset`) plus the log. A table that was
+        # compared with the snapshot already has its whole delta in `rows`.
         delta = {(name, row): count for (name, row), count in self._offset.items() if name in self._logged}
         return add(
             delta, (((name, row), count) for (name, row), count in rows.items() if name not in self._altered)
@@ -444,9 +445,10 @@ class Database:
             self._read()
 
         # The locks wait for transactions that have written, which would otherwise commit after the reset.
-        # A writer locks its row before the log. After a deadlock, we therefore lock its table before the log.
-        unlogged_tables = self._present.keys() - self._logged
-        tables_to_lock = set(unlogged_tables)
+        # A writer locks its row first and the log second. Once a reset has run into a deadlock, it therefore takes its
+        # locks in the same order: first the changed tables, and then the log.
+        tables_without_log = self._present.keys() - self._logged
+        tables_to_lock = set(tables_without_log)
         if self._is_contended:
             tables_to_lock |= {name for name, _ in self._read()}
         tables_with_removals = self._sql(f"""begin; set constraints all immediate;
@@ -471,7 +473,7 @@ class Database:
             name for name, rows in needed.items() if max(rows.values()) > 0 or name in self._forced
         }
         written_tables |= {name for (name,) in tables_with_removals}
-        tables_to_sort = (self._unsorted | unlogged_tables | written_tables) & self._present.keys()
+        tables_to_sort = (self._unsorted | tables_without_log | written_tables) & self._present.keys()
         deltas = by_table(target)
         still_unsorted = set()
         for name in sorted(tables_to_sort):
@@ -533,7 +535,9 @@ class Database:
             from (select spelled::{name} r, copies from {rows} offset 0) typed, generate_series(1, copies)"""
 
     def _sort(self, name: str, delta: dict[str, int]) -> bool:
-        """Store a table's rows in their original order. Return False if that would cost too much, or has failed.
+        """Store a table's rows in their original order, and return whether they now have that order.
+
+        A table is left as it is if it is large or its lock was often awaited in vain, unless its order must be kept.
 
         delta: {a row: how many more copies the table has than the snapshot}
         """

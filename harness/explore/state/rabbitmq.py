@@ -132,11 +132,12 @@ class Queues:
 
     def restore(self, target: Delta) -> None:
         """Purge each queue that differs from the target, and publish the target's messages in their order."""
+        # `target` is a delta from the start. Adding it to the start gives the full contents that each queue must have.
         changed_tables = by_table(minus(target, self.delta()))
-        targets = by_table(add(dict(self._start), target.items()))
+        wanted_contents = by_table(add(dict(self._start), target.items()))
         queues = self._queues() if changed_tables else {}
         for table in changed_tables:
-            rows = Counter(targets[table])
+            rows = Counter(wanted_contents[table])
             # None stands for the messages that were only counted. Their content is unknown, so they are not published.
             unread_count = rows.pop(None, 0)
             queue = queues.get(table)
@@ -150,7 +151,9 @@ class Queues:
                     _publish(channel, queue, sorted(rows.elements(), key=lambda message: message.age))
             self._cached_messages.pop(table, None)
 
-            # What a purge cannot remove, beyond what the target has, is left over. Later reads do not count it.
+            # A purge cannot remove the messages that a consumer holds, nor any of an exclusive queue. Remember by how
+            # many they exceed the target's counted messages. `_contents` subtracts that number, so that the next read
+            # matches the target. The number is negative if the queue holds fewer than the target.
             unpurged_count = queue.held + queue.ready if queue.is_exclusive else queue.held
             self._leftover_counts[table] = unpurged_count - unread_count
             if self._leftover_counts[table]:

@@ -310,7 +310,8 @@ class RedisKeys:
     def _replace(self, location: _Location, new: _Key | None) -> None:
         """Record the current version of a key, which is None if the key does not exist."""
         old = self._keys.pop(location, None)
-        # A reset writes each touched key again. An equal key that expires counts too, since its time may have changed.
+        # A reset writes each touched key again. A key that expires counts as touched even if its value is the same,
+        # since its time to live may have changed.
         is_unchanged = old and new and old.dump == new.dump and new.life_s == math.inf
         if not is_unchanged:
             self._touched.add(location)

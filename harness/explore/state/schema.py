@@ -39,7 +39,8 @@ class Schema:
     ) -> None:
         """Record a gap for each object that was created, altered or dropped since the last call.
 
-        filled_tables: {a table that has gained rows: its label}. A new one is no gap, because its rows are judged
+        filled_tables: {a table that has gained rows: its label}. The creation of such a table gets only a note and no
+                       gap, because its rows are judged
         """
         old_definitions = self._known
         self._known = list(definitions)

@@ -136,8 +136,8 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
                 f"{store.name}: to read and reset its data, pip install {driver}"
             )
 
-    # One more tracker watches the exchanges, which show mails, and calls to stores that cannot be read. Any server
-    # beside the application's own may accept mail, so a second server that is no store is reason enough for it.
+    # One more tracker watches the exchanges. It finds mails, and calls to stores that cannot be read. If there are two
+    # servers that are not stores, one is the application and the other may accept mail, so the tracker is added too.
     other_roles = {store.name for store in stores if store.kind != "smtp"} | set(app.external)
     servers = [node for node, role in app.roles.items() if role not in other_roles and app.node(node).address]
     may_receive_mail = len(servers) > 1 or any(store.kind == "smtp" for store in stores)
@@ -400,7 +400,8 @@ class Stores:
         for (_, tracker), delta, earlier_delta in zip(self._trackers, deltas, since.deltas, strict=True):
             changes += tracker.changes(minus(delta, earlier_delta))
         for change in changes:
-            # Elsewhere a cookie may equal a column of a row that matters, such as a user's token.
+            # Whole rows are searched only in a table that is named after sessions. In other tables only the key is,
+            # since a cookie may also equal a column of an important row, such as a user's token.
             row = str(change.new or change.old) if "session" in change.table.lower() else ""
             self._session_ids[change.table].update(_SESSION_ID.findall(f"{change.key} {row}"))
         return tuple(
