@@ -268,7 +268,7 @@ def always_leads(right: Method) -> Method:
         (RaftNode, "log_matches_at", refuses_after_a_snapshot, "append-refused", 2),
         (RaftNode, "become_follower", stays_a_candidate, "leader-ignored", 1),
         (RaftNode, "on_request_vote_reply", counts_late_votes, "old-message-obeyed", 23),
-        (RaftNode, "_not_needed", keeps_nothing_for_a_new_snapshot, "left-behind", 4),
+        (RaftNode, "_compaction_limit", keeps_nothing_for_a_new_snapshot, "left-behind", 4),
         (Recovered, "settle", settles_in_memory_only, "bad-restart", 2),
         (RaftNode, "note_durable", takes_all_for_durable, "entries-not-durable", 1),
         (RaftNode, "needs", installs_longer_snapshots_only, "snapshot-ignored", 20),

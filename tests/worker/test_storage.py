@@ -183,7 +183,7 @@ def test_warming_up_makes_the_client_and_tells_no_troubles(monkeypatch: pytest.M
     async def scenario() -> None:
         store = ObjectStore(f"http://{free_address()}")
         await store.warm_up()
-        assert store._made is not None
+        assert store._cached_client is not None
         monkeypatch.setenv("AWS_PROFILE", "nobody")
         await ObjectStore(f"http://{free_address()}").warm_up()
         with pytest.raises(StoreError, match="nobody"):
