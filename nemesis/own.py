@@ -77,7 +77,8 @@ class OwnFault(BaseNemesis):
             return no_target(step.target, chosen.note)
         active_faults = in_force(cluster)
         node = chosen.nodes[0]
-        list_silenced = active_faults.watch()
+        # `watch` returns a function that lists the nodes that were paused or down at any time since this line.
+        get_silenced_nodes = active_faults.watch()
 
         # A fault that declares no outage may still stop processes, for example with SIGSTOP. If the nodes are local
         # processes, start a task that records such stops. The heal cancels it.
@@ -102,7 +103,7 @@ class OwnFault(BaseNemesis):
         if self.does.outage:
             # Record that the nodes cannot serve from now on. Leave out a node that `restart` has restarted, because
             # that node serves again.
-            unavailable_nodes = [name for name in chosen.nodes if name not in list_silenced()]
+            unavailable_nodes = [name for name in chosen.nodes if name not in get_silenced_nodes()]
             if unavailable_nodes:
                 active_faults.begin_span(
                     step.number, unavailable_nodes, "down" if self.does.restarts else "paused"
@@ -142,9 +143,12 @@ class OwnFault(BaseNemesis):
         active_faults = in_force(cluster)
         restart = Restart(cluster, step.number)
         try:
+            # CALL_S is the timeout of the call, with all its retries. Each restart of a node resets the timeout.
             async with restart.within(CALL_S):
                 while True:
-                    list_silenced = active_faults.watch()
+                    get_silenced_nodes = active_faults.watch()
+                    # Each attempt starts a new watch. Forget the restarts of earlier attempts, because `others` would
+                    # subtract them from the new watch, and could so hide a stop that another fault has caused.
                     restart.restarted.clear()
                     values = {
                         "node": cluster.node(node),
@@ -156,8 +160,9 @@ class OwnFault(BaseNemesis):
                         arguments = [values[parameter] for parameter in self._parameters[method]]
                         return await cluster.call(getattr(self._user_fault, method), *arguments)
                     except Exception as error:
-                        # Retry only if another fault, and not our own restarts, has paused or ended a node meanwhile.
-                        if isinstance(error, NotRestarted) or not restart.others(list_silenced()):
+                        # `others` returns the nodes that other faults have paused or ended during this attempt.
+                        # Give up if there are none, or if a node did not come back from the method's own restart.
+                        if isinstance(error, NotRestarted) or not restart.others(get_silenced_nodes()):
                             raise
                     while active_faults.silenced:
                         await asyncio.sleep(POLL_S)

@@ -347,16 +347,17 @@ class Logs(Workload):
         open_partitions = set(PARTITIONS)
         highest_offsets = dict.fromkeys(PARTITIONS, -1)
         last_progress_s = now_s()
-        marker_timer_s = float("-inf")  # when markers were last sent, or a new record has last arrived
+        # When markers were last sent, or a new record last arrived. MARK_AGAIN_S later, the markers are sent again.
+        last_marker_or_record_s = float("-inf")
         while open_partitions:
-            if sends_markers and now_s() - marker_timer_s >= MARK_AGAIN_S:
+            if sends_markers and now_s() - last_marker_or_record_s >= MARK_AGAIN_S:
                 for partition in sorted(open_partitions):
                     results = yield "send", [self._new_send(partition)]
                     if results:
                         # The only result is ["send", partition, [offset, value]].
                         _, _, (_, marker) = results[0]
                         self._markers[partition] = marker
-                marker_timer_s = now_s()
+                last_marker_or_record_s = now_s()
 
             poll_started_s = now_s()
             results = yield "poll", [["poll"]]
@@ -368,7 +369,7 @@ class Logs(Workload):
                     if offset > highest_offsets[partition]:
                         highest_offsets[partition] = offset
                         last_progress_s = now_s()
-                        marker_timer_s = now_s()
+                        last_marker_or_record_s = now_s()
                     # Values only grow, so a later value also shows that the consumer has reached the marker.
                     if (
                         type(value) is int
@@ -377,6 +378,8 @@ class Logs(Workload):
                     ):
                         open_partitions.discard(partition)
 
+            # Measure up to the start of the poll: only a poll that began after `catch_up_s` had passed, and still
+            # brought nothing new, shows a stall. If this poll brought a new record, the difference is not positive.
             if open_partitions and poll_started_s - last_progress_s >= self.catch_up_s:
                 partition = min(open_partitions)
                 offset = highest_offsets[partition]

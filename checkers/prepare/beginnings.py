@@ -155,7 +155,11 @@ def suggested(model: str, history: History, *, keyed: bool) -> Any:
 
 
 def _guess_register(history: History) -> Any:
-    """Return the result of a register's first read as a guess of its initial value; None if a write explains it."""
+    """Guess a register's initial value from its first read, or from an earlier fetch-add.
+
+    Return None if there is no read, if a write explains the read's value, or if an update completed before the read
+    (or the fetch-add) began.
+    """
     successful_calls = (call for call in history.calls() if call.type == "ok")
     first_answer = next(_answers(successful_calls, "read"), None)
     if first_answer is None:
@@ -167,8 +171,10 @@ def _guess_register(history: History) -> Any:
     # Only calls that began before the read ended can have affected it.
     started_calls = takewhile(lambda call: precedes(call.invoke, read_end), history.calls())
     calls = [call for call in started_calls if call.type == "ok"]
+    # A write of the same value explains the read, even if the two calls overlap.
     if any(_writes_value(call, value) for call in calls if call.invoke.f != "read"):
         return None
+    # An update with any other value rules out a guess too, but only if it completed first. The helper checks that.
     return _value_before_updates(calls)
 
 

@@ -16,11 +16,12 @@ MOST_SEARCHED = 10_000
 
 
 class Folders:
-    """The real paths that matter to a view. Where they are nested, the inner one counts.
+    """The real paths that matter to a view. Where two paths are nested, the inner one counts.
 
     projects:  the folders that hold the application
-    private:   these, the other given folders, and the folders that their links lead to
-    linked:    what else their links lead to. It is read-only, even in a temporary folder
+    private:   the folders of which programs get a private version: the given folders, and the folders of data
+               that symbolic links in the given folders lead to
+    linked:    other targets of those links, such as executables. They are read-only, even in a temporary folder
     may_write: what programs write for real with the user's consent, and Crosswind's temporary folder
     temporary: devices and temporary folders
     sockets:   Unix sockets that programs may call
@@ -48,6 +49,7 @@ class Folders:
         # Keep the given folders that exist, except / (which has no name) and those that programs may really write.
         given = [path for path in map(real, (*projects, *others)) if path.name and os.path.isdir(path)]  # noqa: PTH112
         given = [path for path in given if not is_within(path, self.may_write)]
+        # Of the folders left in `given`, those of the application are projects, unless too large or within another.
         self.projects = outermost(
             path for path in map(real, projects) if path in given and path not in too_large
         )
@@ -61,6 +63,8 @@ class Folders:
         for target in sorted(link_targets):
             self._protect(target, too_large)
 
+        # The user's temporary folder ($TMPDIR) is added only now, so the exceptions above hold only for the fixed
+        # folders such as /tmp. Any other $TMPDIR can become private like an ordinary folder, and is then left out here.
         temporary.add(real(tempfile.gettempdir()))
         self.temporary = [path for path in temporary if path.is_dir() and not is_within(path, self.private)]
 

@@ -292,10 +292,13 @@ def _model_options(run: Run, model: str, given: dict[str, Any]) -> dict[str, Any
 
     may_redeliver = given.get("at_least_once") or facts.get("delivery") == "at-least-once"
     if may_redeliver and "at_least_once" in accepted_options:
-        # At-least-once delivery allows duplicates. It excuses a loss only if the user also asks for `auto_ack`.
+        # At-least-once delivery allows duplicates. Only `auto_ack` lets a crashed dequeue excuse a loss, and here it
+        # counts only if the user has asked for it.
         if given.get("auto_ack"):
+            # This option allows duplicates, and leaves the user's `auto_ack` in force.
             options["at_least_once"] = True
         else:
+            # `delivery` sets `at_least_once` too, but also turns off an `auto_ack` from the workload's own options.
             options["delivery"] = "at-least-once"
     elif facts.get("delivery") == "exactly-once" and "auto_ack" not in given:
         # Exactly-once delivery allows no loss, so the workload's own `auto_ack` must not excuse one.

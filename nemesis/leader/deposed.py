@@ -96,8 +96,8 @@ class Deposed(BaseNemesis):
         state = _Deposed(incomplete([old_leader]), links)
         active_faults.injected[step.number] = state
         active_faults.sever(links)
-        # This function lists the nodes that are paused or down at any time from now on.
-        list_silenced = active_faults.watch()
+        # `watch` returns a function that lists the nodes that were paused or down at any time since this line.
+        get_silenced_nodes = active_faults.watch()
         _, old_term = await cluster.elected(0, 0.0) or (None, 0)  # the current term, without waiting
         await cluster.cut(links, "packets")
         election = await cluster.elected(old_term, ELECTED_WITHIN_S)
@@ -118,7 +118,7 @@ class Deposed(BaseNemesis):
         link_facts = await cluster.mend(links)
 
         # A node that was paused or down may have sent nothing that the cut could hold back.
-        may_be_quiet = [(src, dst) for src, dst in links if src in list_silenced() or src == victim]
+        may_be_quiet = [(src, dst) for src, dst in links if src in get_silenced_nodes() or src == victim]
         complaints = not_gone(killed, victims) + not_held(link_facts, links, may_be_quiet)
         if election is None:
             complaints.append(f"no new leader replaced {old_leader}")

@@ -91,20 +91,24 @@ class Latency(BaseNemesis):
         extra_ms = step.options["extra_ms"]
         jitter_ms = step.options["jitter_ms"]
         # Watch for other faults during the measurement, since a round trip cannot pass a stopped node or a cut link.
-        list_silenced = active_faults.watch()
-        list_cut_links = active_faults.watch_cuts()
+        # `watch` returns a function that lists the nodes that were paused or down at any time since this line.
+        get_silenced_nodes = active_faults.watch()
+        # `watch_cuts` returns such a function for the links that were cut.
+        get_cut_links = active_faults.watch_cuts()
         facts = await cluster.delay(links, extra_ms, jitter_ms)
 
-        unmeasurable_links = _unmeasurable(links, list_cut_links(), list_silenced())
+        unmeasurable_links = _unmeasurable(links, get_cut_links(), get_silenced_nodes())
+        # `not_delayed` returns a list of complaints: one for each link whose round trips did not grow enough.
         complaints = not_delayed(facts, links, extra_ms, unmeasurable_links)
         proof = (
             f"{step.target} {', '.join(nodes)}: {extra_ms:g} ± {jitter_ms:g} ms more on {len(links)} links"
         )
+        # This evidence is stored for the heal. It judges only the round trips.
         evidence = conclude(nodes, {"delayed": facts}, complaints, proof, note)
         was_unmeasurable = all(link in unmeasurable_links for link in links)
         active_faults.injected[step.number] = _Delay(links, evidence, proof, was_unmeasurable)
-        # Only the returned evidence complains if no traffic has been delayed yet. The stored evidence, on which the
-        # heal builds, does not: the system may still send something, and the heal checks the traffic again.
+        # The returned evidence also judges the system's own traffic: `not_slowed` complains if none was delayed yet.
+        # That complaint is not stored, because the system may still send something, and the heal checks again.
         return conclude(nodes, evidence.facts, complaints + not_slowed(facts, links), proof, note)
 
     async def undo(self, cluster: CanDelay, step: Step, delay: _Delay) -> Evidence:

@@ -142,6 +142,7 @@ class Partition(BaseNemesis):
         if not cut.links:
             return no_target(step.target, cut.note)
         active_faults = in_force(cluster)
+        # Each `watch` returns a function that lists the nodes that were paused or down (or only down) since this line.
         cut = replace(cut, silenced=active_faults.watch(), down=active_faults.watch("down"))
         active_faults.injected[step.number] = cut
         active_faults.sever(cut.links)

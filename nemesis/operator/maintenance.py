@@ -191,7 +191,8 @@ async def _run(
     An exception counts as a bug of the action, unless the system has refused or another fault has hit one of `nodes`.
     """
     facts: Facts = {"action": name}
-    list_silenced = in_force(cluster).watch()
+    # `watch` returns a function that lists the nodes that were paused or down at any time since this line.
+    get_silenced_nodes = in_force(cluster).watch()
     try:
         async with restart.within(ACTION_S):
             result = await cluster.call(action)
@@ -200,8 +201,8 @@ async def _run(
     except Exception as error:
         error_type = type(error).__name__
         reason = " ".join(f"{error_type}: {error}".split())[:200].removesuffix(":")
-        # `list_silenced` lists the nodes that were paused or down meanwhile. `others` drops the action's restarts.
-        is_hit_by_other_fault = set(nodes) & set(restart.others(list_silenced()))
+        # `others` drops the action's own restarts from the nodes that were paused or down meanwhile.
+        is_hit_by_other_fault = set(nodes) & set(restart.others(get_silenced_nodes()))
         if cluster.is_refusal(error) or is_hit_by_other_fault:
             return Evidence(False, nodes, f"{name} did not succeed: {reason}", facts)
         # Name a line in the action's own function if possible, and otherwise the line that raised.

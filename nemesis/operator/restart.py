@@ -91,7 +91,7 @@ class Restart:
     def others(self, silenced: Sequence[str]) -> list[str]:
         """Return the nodes that other faults have paused or taken down.
 
-        silenced: a result of InForce.watch. The restarts that this object made are subtracted from it
+        silenced: the nodes listed by a function from InForce.watch. This object's own restarts are subtracted
         """
         return list(Counter(silenced) - Counter(self.restarted))
 

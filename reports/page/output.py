@@ -117,7 +117,8 @@ def _sizes(measured: Measured, node: str, file: str) -> list[tuple[int, int]]:
 def _timestamps(run: Run, measured: Measured, log: BinaryIO) -> Iterator[tuple[int, int]]:
     """Yield (time, file offset) for each log line whose timestamp is within the run.
 
-    The time zone is inferred from the first such line.
+    The time zone is inferred from the first such line. Lines from shortly after the run are yielded too, all with a
+    time just after its end.
     """
     time_zero = run.meta.get("time_zero")
     if not isinstance(time_zero, dict):
@@ -138,12 +139,15 @@ def _timestamps(run: Run, measured: Measured, log: BinaryIO) -> Iterator[tuple[i
             if local_elapsed_s % _ZONE_STEP_S > length_s:
                 continue  # The line is outside the run in every time zone.
             # Time zones differ from UTC by multiples of _ZONE_STEP_S. Prefer UTC itself if the line fits there.
+            # Otherwise round down to a multiple. For example, a line 5 s after `first_ns` in UTC+2 has a
+            # `local_elapsed_s` of 7205. The remainder of 5 s fits into the run, and the zone is the other 7200 s.
             zone_s = 0 if local_elapsed_s <= length_s else local_elapsed_s - local_elapsed_s % _ZONE_STEP_S
         elapsed_s = (local_elapsed_s - zone_s) % _DAY_S
         if elapsed_s <= length_s:
             yield first_ns + round(elapsed_s * 1e9), offset
         elif elapsed_s <= length_s + _ZONE_STEP_S:
             # The node wrote this line after the run, while it shut down. It is yielded so that an excerpt ends there.
+            # Here _ZONE_STEP_S (15 minutes) only limits how long after the run such a line may be.
             yield measured.end_ns + 1, offset
 
 

@@ -210,11 +210,14 @@ def _name(tokens: list[tuple[int, str]]) -> str:
     # Drop modifiers such as IGNORE, unless nothing else would remain.
     without_modifiers = [(depth, word) for depth, word in tokens if word.upper() not in _MODIFIERS]
     tokens = without_modifiers or tokens
+    # `tokens`, `depths` and `words` share their indices. `words` holds the texts in upper case, brackets included.
     depths = [depth for depth, _ in tokens]
     words = [word.upper() for _, word in tokens]
+    # The first word is not checked against SQL's verbs, so it may have any length. The name gets 20 characters of it.
     verb = _SYNONYMS.get(words[0], words[0][:20])
     if verb == "WITH":
-        # The statement is named after its first write, in one of the brackets or after them.
+        # The statement is named after its first write, in one of the brackets or after them. So the write's verb
+        # follows "(" or ")", as DELETE does in `WITH old AS (DELETE FROM jobs ...) SELECT ...`.
         for index in range(1, len(words)):
             if words[index] in ("INSERT", "UPDATE", "DELETE", "MERGE") and words[index - 1] in "()":
                 return _name(tokens[index:])
@@ -228,7 +231,7 @@ def _name(tokens: list[tuple[int, str]]) -> str:
         candidates.sort(key=lambda index: depths[index])  # the outermost table comes first
     elif verb == "SELECT":
         # A SELECT without a table is named after a function, which is a word before a bracket. Functions that only
-        # ask about the session come last.
+        # ask about the session come last. The slice holds the next token, and is empty after the last one.
         candidates = [index for index in word_indices if words[index + 1 : index + 2] == ["("]]
         candidates.sort(key=lambda index: words[index] in ABOUT_THE_SESSION)
     elif verb in ("INSERT", "REPLACE") and not candidates:  # MySQL needs no INTO

@@ -117,7 +117,9 @@ class DecryptingTap(Tap):
         self._hello = hello
         server = self._decryptor.to_server(self.server, hello)
         self._ends["reply"] = server  # `_ends` has the TLS end at which each side's bytes arrive.
-        self._decryptor.unused[self] = None  # The connection has had no request, and no certificate, yet.
+        # Register this connection in `unused`, which holds the connections that have had no request yet. The value is
+        # the time at which the caller got our certificate. It is None until `_greet_server` sends the certificate.
+        self._decryptor.unused[self] = None
         server.receive(b"")  # this starts the handshake
         return mysql_request + server.encrypt(), None
 

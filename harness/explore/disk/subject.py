@@ -59,19 +59,21 @@ class Crash:
     def enter(self, disk: Disk) -> None:
         """Put a disk into the crash state that this object describes, after a power failure."""
         if self.torn is not None:
-            # `torn` is a seed, from which the state is drawn.
+            # `torn` is not a flag but a random seed. List the possible crash states, and draw one with that seed.
             seed = str(self.torn)
             raw_states, _, _ = control.ask(
                 disk.path, "crash_states", most=_DRAWN_FROM, seed=seed, displace=False
             )
             states = [State(*raw_state) for raw_state in raw_states]
-            # A seed must draw the same state in every release. So the newer states with zeroed blocks are left out
-            # here, and `displace=False` keeps them from taking the place of other states.
+            # A seed must draw the same state in every release, and early releases had no states with zeroed blocks.
+            # With `displace=False`, the disk adds such states to its sample and drops no other state for them.
+            # The filter then removes the added states, which leaves the list that the early releases drew from.
             self.state = Random(self.torn).choice([state for state in states if not state.zeros])
         if self.keeps_names:
             # All changes to the journal, which holds the files' names, have reached the disk.
             self.state = self.state._replace(journal=sys.maxsize)
         control.ask(disk.path, "enter", state=self.state)
+        # `words` is the description of the crash state. The class's docstring explains the other two fields.
         self.words, self.overtakers, self.unsynced = control.ask(disk.path, "describe", state=self.state)
         self.lost_power = True
         self.lost = bool(self.unsynced)

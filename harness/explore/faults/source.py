@@ -325,11 +325,14 @@ class FaultSource:
         point = plan.point
         outcome = last_attempt.trial.outcome
         assert point
+        # An attempt has an `assumption` if its runner has skipped or shortened the trial. The text says why.
+        # Both kinds of repeat get `regular=False`, which means that a run need not cause the fault's exchange.
+        # A repeat whose fault does not hit then does not count as an unexpected miss.
         if last_attempt.assumption and outcome in (Outcome.OK, Outcome.WAITED):
             full_trial = Plan(
                 replace(point, regular=False), runner=plan.runner, assumption=last_attempt.assumption
             )
-            # Lower ranks go first.
+            # Lower ranks go first, among the trials that have the same assumption.
             self._last_round.add(full_trial, rank=1 if point.fault == "hang" else 2)
 
         # If earlier faults had hit the cluster, the trial is repeated on fresh programs, which must react alike.

@@ -18,6 +18,8 @@ from crosswind.reports.exploration.statement import Frame, Statement
 from crosswind.reports.secrets import hide
 
 _PACKAGES = ("site-packages", "dist-packages", "node_modules", "vendor", "vendor_ruby", "gems", "pkg/mod")
+# Matches the path of an installed file up to the name of its package. The second branch is for a Go module, whose path
+# has a version, as in "github.com/lib/pq@v1.10.9/conn.go". It matches the empty text, so nothing is cut off.
 _INSTALLED = re.compile(rf".*/(?:{'|'.join(_PACKAGES)}|usr/share/(?:php|nodejs))/|(?=.*@v\d)")
 _STANDARD = re.compile(r"^(<|GOROOT/|javax?/|jdk/|sun/|kotlin/)|/lib(64)?/(python\d|ruby/)")
 _CROSSWIND = tuple(
@@ -114,22 +116,26 @@ class Places:
         # A confined program sees the user's files below this folder. What follows it is the real path.
         file = file.rpartition("/crosswind-view")[2]
         # The file of an installed package is named without the folder of packages, as in "django/db/utils.py".
-        installed = _INSTALLED.match(file.removeprefix(str(self._folder)))
-        # `installed.string` is the text that was matched, so this is the rest of it after the folder of packages.
-        name = installed.string[installed.end() :] if installed else file
-        if file.startswith(_CROSSWIND) or (not installed and _STANDARD.search(file)):
+        package_prefix = _INSTALLED.match(file.removeprefix(str(self._folder)))
+        # `package_prefix` is None unless the file is installed. Its `string` is the whole text that was searched.
+        name = package_prefix.string[package_prefix.end() :] if package_prefix else file
+        # Crosswind's own files and the standard library are not the user's code, so no source is looked up for them.
+        # They keep their whole path, `file`, even if Crosswind is installed as a package.
+        if file.startswith(_CROSSWIND) or (not package_prefix and _STANDARD.search(file)):
             return Frame(file, line, function, hide(code))
 
-        if not installed and code and _source_line(Path(file), line) == code:
+        if not package_prefix and code and _source_line(Path(file), line) == code:
+            # The file exists on this machine and has the expected line, so it is the source.
             paths = [Path(file)]
         else:
             # The file is in a container, or was compiled or installed from the project. So look for its source by name.
+            # Three steps narrow the candidates: by the line, by the end of the path, and by the folder.
             paths = [
                 path for path in self._files[Path(name).name] if _is_source(path, name, line, function, code)
             ]
             # An installed file must match with its whole name. Otherwise, the longest match wins.
             longest_match = max((_common_suffix_length(path, name) for path in paths), default=0)
-            required_length = len(Path(name).parts) if installed else longest_match
+            required_length = len(Path(name).parts) if package_prefix else longest_match
             paths = [path for path in paths if _common_suffix_length(path, name) == required_length]
             # Prefer files within the project to those elsewhere in the working directory.
             paths = [path for path in paths if path.is_relative_to(self._folder)] or paths

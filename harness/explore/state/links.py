@@ -117,6 +117,8 @@ class Links:
     def differences(self, state: State, wanted: State, skipped: Collection[str]) -> Iterator[Difference]:
         """Yield the wrong links.
 
+        state:   the actual state
+        wanted:  the expected state
         skipped: the tables whose rows differ anyway, and so cannot stand for their ids
         """
         # A link can be checked only if neither its own table nor any table that it may refer to is skipped.
@@ -136,17 +138,24 @@ class Links:
         expected = _Graph(wanted, self._masks)
 
         for column, tables in links.items():
-            # Only the first table is used to describe a difference. Another table is preferred to the column's own.
+            # `tables` are all the tables whose ids the column may hold. A wrong link is described with the first of
+            # them, and the sort key puts the column's own table last.
             families_by_table = [
                 (actual.families(column, table), expected.families(column, table))
                 for table in sorted(tables, key=lambda table: (table == column.table, table))
             ]
             # A link is wrong if a row refers to another parent than expected. That shows as one family (a parent with
-            # the rows that refer to it) that is unexpected, together with one that is missing.
-            is_wrong_for_all = all(got - usual and usual - got for got, usual in families_by_table)
+            # the rows that refer to it) that is unexpected, together with one that is missing. The families are
+            # Counters, so `a - b` holds those that `a` has in excess of `b`, and is false if there are none.
+            is_wrong_for_all = all(
+                actual_families - expected_families and expected_families - actual_families
+                for actual_families, expected_families in families_by_table
+            )
             if is_wrong_for_all:
-                got, usual = families_by_table[0]
-                yield _difference(column.path, got - usual, usual - got)
+                actual_families, expected_families = families_by_table[0]
+                yield _difference(
+                    column.path, actual_families - expected_families, expected_families - actual_families
+                )
 
         for one, other in copies:
             shares_fewer_values = actual.shared_value_count(one, other) < expected.shared_value_count(

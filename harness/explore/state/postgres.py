@@ -407,8 +407,11 @@ class Database:
             self._ddl_count = self._commits = None
             self._sql("begin isolation level repeatable read")
             delta = self._read()
+            # Subtracting the delta from nothing negates its counts: an inserted row gets -1, and a deleted row +1.
             undone = by_table(minus({}, delta))
-            self._check_schema(delta)  # in any case, because the log does not tell of new roles
+            # `_restore` checks the schema only if the log has recorded a change of it. Here it is always checked,
+            # because the log does not record new roles.
+            self._check_schema(delta)
             queries = "".join(
                 f"""select {_text(name)}, {_CHECKSUM} from (select spelled, copies from {_rows_sql(undone[name])}
                 union all select {self.tables[name].record}::text, 1 from only {name} t) found;"""
@@ -421,6 +424,7 @@ class Database:
             }
 
         # A concurrent TRUNCATE can spoil one comparison. So if the first finds tables, a second one decides.
+        # The call is repeated on purpose: `and` yields the first set if that is empty, and otherwise the second set.
         wrong_tables = self._retrying(compare, may_end=False) and self._retrying(compare, may_end=False)
         self._logged -= wrong_tables
         return sorted(set(map(self._label, wrong_tables)))

@@ -402,6 +402,7 @@ async def look(
     The calls of any other node are counted under load, or under recovery if another fault has restarted that node.
     """
     # Get the nodes that were down since the last look, and start a new watch for the next look.
+    # `watch("down")` returns a function that lists the nodes that were down at any time since the watch began.
     restarted_nodes = chooser.restarted()
     chooser.restarted = in_force(cluster).watch("down")
     counts_by_node = await cluster.points_seen()
