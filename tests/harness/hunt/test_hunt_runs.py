@@ -109,7 +109,7 @@ def test_the_correct_twin_passes_and_survives_ctrl_c():
     until(lambda: not processes())
     with hunting("--resume", "--time=10s") as hunt:
         assert hunt.wait() == 0
-    assert sorted(path.name for path in LATEST.iterdir()) == ["hunt.jsonl", "report.html"]
+    assert sorted(path.name for path in LATEST.iterdir()) == ["debug.log", "hunt.jsonl", "report.html"]
 
 
 def test_a_node_that_does_not_start_is_one_line(capfd):
