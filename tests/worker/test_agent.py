@@ -162,7 +162,7 @@ def test_a_reason_is_logged_once_and_not_at_every_try(caplog: pytest.LogCaptureF
         asyncio.run(scenario())
     messages = [record.getMessage() for record in caplog.records]
     assert sum(message.startswith("No leader accepted") for message in messages) == 1
-    assert messages.count("Worker ready") == 1
+    assert messages.count("Registered") == 1
 
 
 def test_retries_back_off_to_a_second_and_come_from_the_seed() -> None:

@@ -53,7 +53,9 @@ def test_healthy_and_quick_to_stop_without_a_control_plane() -> None:
                 assert answer.status == 200
                 assert (await answer.json())["registered"] is False
             assert await started.stop(signal.SIGTERM) == 0
-            assert not any(line["msg"] == "Worker ready" for line in started.logs)
+            messages = [line["msg"] for line in started.logs]
+            assert "Worker ready" in messages
+            assert "Registered" not in messages
 
     asyncio.run(scenario())
 

@@ -43,13 +43,9 @@ class Agent:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        has_logged_ready = False
         while True:
             await self._register()
             self.registered = True
-            if not has_logged_ready:
-                log.info("Worker ready")
-                has_logged_ready = True
             await self._heartbeat_until_lost()
             self.registered = False
 

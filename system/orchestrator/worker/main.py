@@ -56,6 +56,8 @@ async def _serve(config: Config) -> None:
         agent = Agent(config, registry, _random(config))
         await stack.enter_async_context(_grpc_server(config))
         await stack.enter_async_context(_http_server(config, agent, registry))
+        # The worker serves now, with or without a control plane. The agent logs "Registered" once a leader accepts it.
+        log.info("Worker ready")
         await agent.run()
 
 
