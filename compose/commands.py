@@ -33,6 +33,9 @@ PORTS = {
     "CP_AWS_PORT": (8081, "cp-aws-1"),
     "CP_GCP_PORT": (8082, "cp-gcp-1"),
     "CP_AZURE_PORT": (8083, "cp-azure-1"),
+    "CP_AWS_GRPC_PORT": (8051, "cp-aws-1 (gRPC)"),
+    "CP_GCP_GRPC_PORT": (8052, "cp-gcp-1 (gRPC)"),
+    "CP_AZURE_GRPC_PORT": (8053, "cp-azure-1 (gRPC)"),
 }
 
 
@@ -54,9 +57,8 @@ def up() -> None:
     print(f"nine containers healthy after {time.monotonic() - started_s:.1f} s")
     print(f"  {'object store':<24}{store.serving(ports['MINIO_PORT'], images.NAMES['minio'])}")
     for variable, (_, service) in PORTS.items():
-        # The variables of the control plane's nodes begin with CP_.
-        path = "/cluster-state" if variable.startswith("CP_") else ""
-        print(f"  {service:<24}http://127.0.0.1:{ports[variable]}{path}")
+        scheme = "" if variable.endswith("_GRPC_PORT") else "http://"
+        print(f"  {service:<24}{scheme}127.0.0.1:{ports[variable]}")
 
 
 def down(*options: str) -> None:

@@ -148,13 +148,18 @@ services:
       JITTER_MS: ${JITTER_MS:-0}
       GATEWAY_SEED: ${GATEWAY_SEED:-}
       GATEWAY_BACKEND: ${GATEWAY_BACKEND:-auto}
-      PORTS: "9000=minio:9000,9001=minio:9001,8081=cp-aws-1:8080,8082=cp-gcp-1:8080,8083=cp-azure-1:8080"
+      PORTS: "9000=minio:9000,9001=minio:9001,\
+        8081=cp-aws-1:8080,8082=cp-gcp-1:8080,8083=cp-azure-1:8080,\
+        8051=cp-aws-1:50051,8052=cp-gcp-1:50051,8053=cp-azure-1:50051"
     ports: # on this machine alone
       - 127.0.0.1:${MINIO_PORT:-9000}:9000
       - 127.0.0.1:${MINIO_CONSOLE_PORT:-9001}:9001
       - 127.0.0.1:${CP_AWS_PORT:-8081}:8081
       - 127.0.0.1:${CP_GCP_PORT:-8082}:8082
       - 127.0.0.1:${CP_AZURE_PORT:-8083}:8083
+      - 127.0.0.1:${CP_AWS_GRPC_PORT:-8051}:8051
+      - 127.0.0.1:${CP_GCP_GRPC_PORT:-8052}:8052
+      - 127.0.0.1:${CP_AZURE_GRPC_PORT:-8053}:8053
     networks:
       edge: {ipv4_address: "10.40.${SUBNET:-0}.2"}
       net-aws: {ipv4_address: "10.10.${SUBNET:-0}.2"}

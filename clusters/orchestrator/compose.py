@@ -63,10 +63,10 @@ def environment(slot: int) -> dict[str, str]:
 
     slot: the number that tells this cluster from the others on the host
     """
-    ports = ("MINIO_PORT", "MINIO_CONSOLE_PORT", "CP_AWS_PORT", "CP_GCP_PORT", "CP_AZURE_PORT")
     # .env.example lists every variable that a user may set. An empty value makes the Compose file use its default.
     example = FILE.with_name(".env.example").read_text()
     tunables = re.findall(r"^([A-Z][A-Z0-9_]*)=", example, re.MULTILINE)
+    ports = [name for name in tunables if name.endswith("_PORT")]
     return {
         **dict.fromkeys(tunables, ""),
         "SUBNET": str(slot),

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 import boto3
 
+from compose.commands import PORTS
 from compose.engine import ONE_BY_ONE, docker
 
 if TYPE_CHECKING:
     from mypy_boto3_s3 import S3Client
 
 COMPOSE = Path(__file__).parents[2] / "compose"
-HOST_PORTS = ("MINIO_PORT", "MINIO_CONSOLE_PORT", "CP_AWS_PORT", "CP_GCP_PORT", "CP_AZURE_PORT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Cluster:
 
     @property
     def env(self) -> dict[str, str]:
-        ports = dict.fromkeys(HOST_PORTS, "0")  # any that is free
+        ports = dict.fromkeys(PORTS, "0")  # any that is free
         return {
             "SUBNET": str(self.subnet),
             "NAME_PREFIX": self.prefix,

@@ -73,7 +73,7 @@ def test_published_on_this_machine_alone_by_the_gateway_alone(cluster: Cluster) 
         network = cluster.inspect(name)["NetworkSettings"]
         assert isinstance(network, dict)
         addresses = [entry["HostIp"] for found in network["Ports"].values() for entry in found or []]
-        assert addresses == (["127.0.0.1"] * 5 if name == "gateway" else []), name
+        assert addresses == (["127.0.0.1"] * 8 if name == "gateway" else []), name
 
 
 def test_nodes_are_nobody_in_particular(cluster: Cluster) -> None:
