@@ -67,7 +67,7 @@ _BUCKET_ROWS = 200
 _BUCKETS_AT_ONCE = 1000
 _STATEMENT_BYTES = 1 << 20
 _MAX_PACKET_BYTES = 1 << 30
-# A reset cannot lock out the writers of a table without transactions, and needs a moment between two of their writes.
+# Without the right to lock tables, the reset of a table without transactions needs a moment between two of its writes.
 _MAX_RESET_ATTEMPTS = 20
 
 
@@ -585,6 +585,32 @@ class MysqlServer:
             self._unsorted -= rewritten_tables
             for table in tables_with_entries:
                 table.rewind_log()
+
+            for name in by_table(minus(target, self._delta())):
+                is_disarmed = name in tables_to_disarm or not may_have_triggers
+                if is_disarmed and not self._tables[name].is_innodb:
+                    self._restore_under_table_lock(name, target)
+
+    def _restore_under_table_lock(self, name: str, target: Delta) -> None:
+        """Reset a table without transactions while its writers wait.
+
+        Such a table has no row locks, so a busy writer can change it again during each attempt. LOCK TABLES ends the
+        current transaction, which is why this is a step of its own.
+        """
+        try:
+            self._sql(f"lock tables {name} write")
+        except self._driver.MySQLError as error:
+            if error.args[0] not in _PERMISSION_ERRORS:
+                raise
+            return
+        # After a server's error, `_retrying` closes the connection, and that releases the lock.
+        self._compare([name])
+        needed = by_table(minus(target, self._delta())).get(name)
+        if needed:
+            if self._write(name, needed, by_table(target)[name]):
+                self._unsorted.discard(name)
+            self._compare([name])
+        self._sql("unlock tables")
 
     def _lock(self, target: Delta) -> dict[str, dict[_Row, int]]:
         """Begin a transaction that locks the logs and the rows to reset. Return the rows to write, by table.

@@ -592,7 +592,9 @@ def test_checksums_find_a_change_that_the_log_lacks(app, db):
 )
 def test_a_background_writer_fails_no_reset_and_no_check(app, kind, table):
     def write():
-        while not done.wait(0.002):
+        # MyISAM has no row locks, so its reset must not depend on a pause between two writes.
+        pause_s = 0 if "MyISAM" in table else 0.002
+        while not done.wait(pause_s):
             db.run("update x set n = n + 1")
 
     with closing(kind(app)) as db:
