@@ -128,6 +128,7 @@ def test_a_correct_system_passes_and_leaves_a_whole_record(project: Project) -> 
 @needs_proc
 @pytest.mark.parametrize("flags", [("--nodes=1", "--nemesis=kill"), ("--nodes=5", "--nemesis=pause")])
 @pytest.mark.slow
+@pytest.mark.long
 def test_clusters_of_one_and_of_five(flags: tuple[str, ...], project: Project) -> None:
     harness = project.start("--workload=register", "--seed=3", "--time-limit=4", *flags)
     output, _ = harness.communicate(timeout=120)

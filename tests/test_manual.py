@@ -22,6 +22,8 @@ PAGES = {
     "docs/your-history.md": [1],
     "docs/your-system.md": [1, 0, 0, 0],
 }
+# The README runs the first commands of this page too.
+LONG_PAGES = ["docs/no-test-code.md"]
 # These need a clone, Docker or a person. The stages `cluster`, `containers` and `slow` run them.
 ELSEWHERE = re.compile(r"^(make|echo) |compose\.yml|--record")
 BLOCK = re.compile(
@@ -33,7 +35,9 @@ SHOWN = re.compile(
 )
 
 
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize(
+    "page", [pytest.param(page, marks=pytest.mark.long if page in LONG_PAGES else ()) for page in PAGES]
+)
 def test_every_block_does_what_the_page_says(page, tmp_path):
     shutil.copy(ROOT / "examples/history.edn", tmp_path)
     codes = []

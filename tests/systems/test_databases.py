@@ -24,9 +24,9 @@ QUICK = [
     ("postgres:RepeatableRead", "txn", "none", {"rate": 1000, **ALONE}, "G2-item"),
     ("postgres:NoSync", "set", "power-off", ALONE, "lost-element"),
     ("redis:Cluster", "append", "none", BUSY, None),
-    ("redis:Cluster", "set", "isolate-leader", {}, "lost-element"),
 ]
 LONG = [
+    ("redis:Cluster", "set", "isolate-leader", {}, "lost-element"),
     ("postgres", "txn", "power-off,partition", {}, None),
     ("postgres", "rw-register", "kill", ALONE, None),
     ("postgres:RepeatableRead", "rw-register", "none", {"rate": 1000, **ALONE}, "G2-item"),

@@ -68,6 +68,7 @@ def test_a_recorded_script_shows_a_doubled_row_a_lost_job_and_a_race(explore, sh
     assert not any("open-sesame" in text for text in (said, *pages))
 
 
+@pytest.mark.long
 def test_the_twin_passes_with_two_commands(explore, listener):
     listener.close()
     code, said = explore("app.toml", "order", "redeem+redeem", "--faults=lose-reply", FIXED="True")

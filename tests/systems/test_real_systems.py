@@ -39,7 +39,7 @@ class Patient(Redis):
     ("system", "workload", "nemesis", "expected"),
     [
         ("etcd", "append", "partition,power-off", Validity.YES),
-        ("etcd", "register", "membership,kill", Validity.YES),
+        pytest.param("etcd", "register", "membership,kill", Validity.YES, marks=pytest.mark.long),
         ("etcd:Serializable", "register", "partition", Validity.NO),
         ("pysyncobj", "append", "kill", Validity.NO),
         ("nats", "register", "none", Validity.NO),

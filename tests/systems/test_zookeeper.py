@@ -17,6 +17,7 @@ from tests.required import lacking
 
 @pytest.mark.systems
 @pytest.mark.skipif(sys.platform != "linux", reason="a system that is not the orchestrator needs Linux")
+@pytest.mark.long
 def test_reads_after_a_write_are_linearizable(tmp_path: Path) -> None:
     # The partition lasts long enough for a second election: a failed one can cost `initLimit`, which is 10 s.
     cut = Step(

@@ -73,6 +73,7 @@ def states(project: str) -> dict[str, str]:
     return dict(line.split() for line in listed.splitlines())
 
 
+@pytest.mark.long
 def test_a_killed_harness_leaves_nothing_and_another_cluster_never_notices(
     harness: Harness, tmp_path: Path
 ) -> None:
@@ -142,6 +143,7 @@ def sim() -> Iterator[str]:
     assert left_of(project) == []
 
 
+@pytest.mark.long
 def test_attached_it_begins_anew_and_leaves_the_cluster_up_and_healed(sim: str, tmp_path: Path) -> None:
     before = states(sim)
     assert len(before) == 9

@@ -110,6 +110,7 @@ class Lines(Parser):
             stream.exchange.outcome = "ok"
 
 
+@pytest.mark.long
 def test_a_crash_after_a_message_that_gets_no_reply():
     def system(correct):
         queue = program("hands_out_lines", correct, "{listen}", port=7000, parser=Lines)
@@ -143,6 +144,7 @@ def test_stays_outlasts_a_restart_and_then_checks_again():
             app.fault("hang", "client", "db", before=True)
 
 
+@pytest.mark.long
 def test_a_fault_that_ends_a_regular_exchange_is_blamed():
     line = "crash worker -> db: SET -> ok"
     system = with_worker("sweeps_under_a_lock")

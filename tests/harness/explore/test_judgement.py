@@ -127,6 +127,7 @@ def test_work_that_is_repeated_after_the_reply_is_found_and_can_be_known():
     assert not result.failures
 
 
+@pytest.mark.long
 def test_a_leak_is_found_although_one_fault_does_not_show_it():
     [finding] = judged("leaks", "lose-request,lose-reply,close", fail_fast=True).findings
     assert finding.name == "alive:api->db"

@@ -23,6 +23,10 @@ BUGS = {
     "races/job.toml": ("sign_up+sign_up", "serial:sign_up+sign_up:mails"),
 }
 FILES = [pytest.param(it, marks=[pytest.mark.long] if re.search("tags|shop|job", it) else []) for it in BUGS]
+# A pass tries every case, so it takes longer than a finding. The gate runs one under faults and one in races.
+REPAIRS = [
+    pytest.param(file, marks=[] if re.search("payments|stock", file) else [pytest.mark.long]) for file in BUGS
+]
 
 
 def explore(file, arguments, directory, **env):
@@ -44,7 +48,7 @@ def test_the_bug_is_found(file, tmp_path):
     assert explore(file, [*arguments.split(), "--fail-fast"], tmp_path) == (1, [name])
 
 
-@pytest.mark.parametrize("file", FILES)
+@pytest.mark.parametrize("file", REPAIRS)
 def test_its_repair_passes(file, tmp_path):
     budget = ["--budget", "10s"] if "job" in file else []  # a worker has many orders
     assert explore(file, [*BUGS[file][0].split(), *budget], tmp_path, FIXED="True") == (0, [])

@@ -55,6 +55,7 @@ def test_the_files_in_the_guide_are_valid(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_guide_leads_to_a_finding(tmp_path):
     new, first, whole, race, recorded, clicked = re.findall(r"^\$ (.*)", GUIDE, re.MULTILINE)
     assert run(new, tmp_path)[0] == 0
@@ -142,7 +143,8 @@ def lasts(process):
 @pytest.mark.systems
 @pytest.mark.browser
 @pytest.mark.skipif(not find_browser(), reason="needs Chromium")
-@pytest.mark.parametrize("is_fixed", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("is_fixed", [False, True])
 def test_clicks_in_a_browser_find_a_lost_update(is_fixed, tmp_path):
     (tmp_path / "app.toml").write_text(NOTES)
     pair = "POST /notes/*/star+POST /notes/*/rename"

@@ -34,10 +34,7 @@ RACES = {
 @pytest.mark.parametrize("is_fixed", [False, pytest.param(True, marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     "race",
-    [
-        pytest.param(it, marks=() if it in ("second user", "limit of two") else pytest.mark.long)
-        for it in RACES
-    ],
+    [pytest.param(it, marks=() if it == "second user" else pytest.mark.long) for it in RACES],
 )
 def test_a_race_is_found_and_repeated(race, is_fixed, tmp_path):
     (tmp_path / "app.toml").write_text(CLUB)
@@ -53,6 +50,7 @@ def test_a_race_is_found_and_repeated(race, is_fixed, tmp_path):
         assert "1 finding in 1 " in output, output
 
 
+@pytest.mark.long
 def test_a_race_may_use_a_later_example_than_the_one_that_names_it(tmp_path):
     (tmp_path / "app.toml").write_text(CLUB)
     race = "'POST /tags/*+POST /login/*'"
@@ -62,6 +60,7 @@ def test_a_race_may_use_a_later_example_than_the_one_that_names_it(tmp_path):
     assert "it changes logins, tags" in output, output
 
 
+@pytest.mark.long
 def test_odd_bytes_early_hints_and_calls_to_its_own_address_are_recorded_and_replayed(tmp_path):
     (tmp_path / "app.toml").write_text(f'prepare = "$PYTHON use.py"\n{CLUB}')
     (tmp_path / "use.py").write_text(r"""

@@ -37,7 +37,7 @@ def server(kind):
         ("smtp", "store:mails", 18471),
         ("mongodb", "receipts", 18472),
         ("s3", "store:receipts", 18473),
-        ("rabbitmq", "store:receipts", 18474),
+        pytest.param("rabbitmq", "store:receipts", 18474, marks=pytest.mark.long),
     ],
 )
 def test_a_doubled_receipt_is_found_and_its_twin_passes(kind, table, port, tmp_path):
