@@ -29,12 +29,24 @@ class AttemptRefusedError(Exception):
 
     leader:    the node that leads instead; "" if unknown
     permanent: every other node would refuse too
+    details:   the node's own words, if it has answered
+    is_not_found: the node has answered NOT_FOUND
     """
 
-    def __init__(self, message: str, leader: str = "", *, permanent: bool = False) -> None:
+    def __init__(
+        self,
+        message: str,
+        leader: str = "",
+        *,
+        permanent: bool = False,
+        details: str = "",
+        is_not_found: bool = False,
+    ) -> None:
         super().__init__(message)
         self.leader = leader
         self.permanent = permanent
+        self.details = details or message
+        self.is_not_found = is_not_found
 
 
 class AttemptUnresolvedError(Exception):
@@ -123,7 +135,9 @@ class Conversation:
             leader, _address = leader_hint(error)
             return AttemptRefusedError(message, leader)
         if code in _REFUSALS:
-            return AttemptRefusedError(message, permanent=True)
+            is_not_found = code is grpc.StatusCode.NOT_FOUND
+            details = error.details() or ""
+            return AttemptRefusedError(message, permanent=True, details=details, is_not_found=is_not_found)
         if code is grpc.StatusCode.DEADLINE_EXCEEDED:
             return AttemptUnresolvedError(f"{self._node} did not answer in time")
         return AttemptUnresolvedError(message)
