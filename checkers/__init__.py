@@ -8,6 +8,7 @@ history.py and verdict.py define what goes in and what comes out. The folders ho
     formats/       readers and writers of history files
     prepare/       the steps that prepare a history for judging
     classics/      the simple checkers of Jepsen's standard workloads: sets, counters, queues, logs, the bank
+    jobs/          the checker of job schedulers
     models/        the sequential models of objects, such as registers and queues
     linear/        the algorithms that decide linearizability
     transactions/  the checkers of transactions, in the manner of Elle

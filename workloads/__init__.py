@@ -8,6 +8,7 @@ from __future__ import annotations
 from crosswind.workloads.append import Lists
 from crosswind.workloads.bank import Banks
 from crosswind.workloads.counter import Counters
+from crosswind.workloads.jobs import Jobs
 from crosswind.workloads.lock import Locks
 from crosswind.workloads.log import Logs
 from crosswind.workloads.phantom import Phantoms
@@ -36,6 +37,7 @@ _ALL: tuple[type[Workload], ...] = (
     UniqueIds,
     Watches,
     Logs,
+    Jobs,
 )
 
 # Each run creates its own workload object, with WORKLOADS[name]().

@@ -48,6 +48,7 @@ def _round(model: str, key: int, n: int) -> list[CallSpec]:
     # Some models need a position that is unique among all keys and grows with time. CONCURRENT_KEYS keys run at once.
     batch_number, lane = divmod(key, CONCURRENT_KEYS)
     position = (batch_number * ROUNDS + n) * CONCURRENT_KEYS + lane
+    job: dict[str, Any] = {"job": f"j{position}"}
 
     # Models that have the same operations share an entry.
     rounds: dict[str, list[CallSpec]] = {
@@ -73,6 +74,11 @@ def _round(model: str, key: int, n: int) -> list[CallSpec]:
         "watch": [
             ("publish", position, position),
             ("poll", None, [{"from": position, "events": [[position, position]]}]),
+        ],
+        "jobs": [
+            ("submit", job | {"records": [position]}, job | {"records": [position]}),
+            ("state", job, job | {"state": "succeeded"}),
+            ("output", job, job | {"records": [position]}),
         ],
         "bank": [change("transfer", {"from": 0, "to": 1, "amount": 1}), observe("read", [ROUNDS - n, n])],
         "long-fork": [txn(("w", [pair_start + n % 2, 1], [pair_start + n % 2, 1])), txn(*fork)],

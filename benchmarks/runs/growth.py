@@ -12,10 +12,11 @@ from crosswind.workloads import WORKLOADS
 
 LENGTHS_S = (12, 120)
 REDIS = "--system=redis --nodes=1 --rate=400"
-# Redis has no client for the first two, and its usual locks expire while they are held.
+# Redis has no client for the first three, and its usual locks expire while they are held.
 SYSTEMS = {
     "watch": "--system=etcd --nodes=1",
     "storage": "--system=orchestrator",
+    "jobs": "--system=orchestrator",
     "lock": "--system=redis:LongLocks --nodes=1 --rate=400",
 }
 HEADS = ("verdict", "operations", "memory, MB", "disk, MB", "after the load, s", "judging again, CPU s")

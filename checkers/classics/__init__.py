@@ -15,7 +15,16 @@ from crosswind.checkers.classics.set_full import set_full
 from crosswind.checkers.classics.total_queue import total_queue
 from crosswind.checkers.classics.unique_ids import unique_ids
 from crosswind.checkers.classics.watch import watch
-from crosswind.checkers.prepare.returns import Returns, answer, micro_operations, nothing, query, unless_false
+from crosswind.checkers.jobs.verdict import jobs
+from crosswind.checkers.prepare.returns import (
+    Returns,
+    answer,
+    field_of,
+    micro_operations,
+    nothing,
+    query,
+    unless_false,
+)
 from crosswind.checkers.verdict import Verdict
 
 
@@ -108,6 +117,17 @@ CLASSICS: dict[str, Classic] = {
             watch,
             answers=frozenset({"publish", "poll"}),
             returns={"publish": answer, "poll": answer},
+        ),
+        Classic(
+            "jobs",
+            "accepted jobs end, with each record in their output once",
+            jobs,
+            answers=frozenset({"submit", "state", "output", "attempts"}),
+            returns={
+                "state": field_of("state"),
+                "output": field_of("records"),
+                "attempts": field_of("attempts"),
+            },
         ),
         Classic(
             "unique-ids",

@@ -43,6 +43,15 @@ def answer(argument: Value, result: Value) -> Recorded:
     return Recorded(argument, [argument[0], result] if _is_key_with_nil(argument) else result)
 
 
+def field_of(name: str) -> Returns:
+    """Return a function that records an operation whose argument is an object. The result becomes its field `name`."""
+
+    def record(argument: Value, result: Value) -> Recorded:
+        return Recorded(argument, argument | {name: result} if isinstance(argument, dict) else result)
+
+    return record
+
+
 def argument_and_answer(argument: Value, result: Value) -> Recorded:
     """Record an operation such as fetch-add, whose completion is [argument, result].
 

@@ -68,6 +68,7 @@ from crosswind.system.sql.client import mistake_in
 from crosswind.system.sql.schema_changes import SCHEMA_CHANGES
 from crosswind.workloads import TRANSACTIONAL, WORKLOADS
 from crosswind.workloads.answers import ShapeError, expect_returns
+from crosswind.workloads.jobs import Jobs
 from crosswind.workloads.log import Logs
 from crosswind.workloads.own import OwnWorkload
 from crosswind.workloads.watch import Watches
@@ -368,7 +369,7 @@ class UserSystem(System[Described]):
         if is_own(word):
             return OwnWorkload(name_of(word), fresh(word, WORKLOAD), self.methods)
         workload = WORKLOADS[word](keys, without=WORKLOADS[word].optional - self.methods)
-        if isinstance(workload, Watches | Logs):
+        if isinstance(workload, Watches | Logs | Jobs):
             workload.catch_up_s = self.options.catch_up_s
         if isinstance(workload, Logs):
             workload.competing_consumers = self.options.competing_consumers

@@ -135,6 +135,16 @@ class State:
     def events(self, position: int) -> list[tuple[int, int]]:
         return list(enumerate(self._lists["events"]))[position + self._fails("watch") :]
 
+    def submit(self, job: str, records: list[int]) -> None:
+        if job not in self._lists:
+            self._lists[job] = records * (1 + self._fails("jobs"))
+
+    def state(self, job: str) -> str | None:
+        return "succeeded" if job in self._lists else None
+
+    def output(self, job: str) -> list[int] | None:
+        return self._lists.get(job)
+
     def new_id(self) -> int:
         self._last_id += not self._fails("unique-ids")
         return self._last_id
@@ -190,7 +200,7 @@ for name in vars(State):
 class Buggy(Service):
     bugs = (
         *("append", "register", "set", "counter", "queue"),
-        *("lock", "bank", "txn", "rw-register", "phantom", "unique-ids", "watch", "log"),
+        *("lock", "bank", "txn", "rw-register", "phantom", "unique-ids", "watch", "log", "jobs"),
     )
 
 

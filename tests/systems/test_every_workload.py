@@ -94,8 +94,8 @@ def test_each_workload_tells_a_right_service_from_a_wrong_one(
 @pytest.mark.parametrize(
     ("system", "names"),
     [
-        ("etcd", [name for name in ALL if name not in ("rw-register", "phantom", "log")]),
-        ("redis", [name for name in ALL if name not in ("rw-register", "phantom", "watch", "log")]),
+        ("etcd", [name for name in ALL if name not in ("rw-register", "phantom", "log", "jobs")]),
+        ("redis", [name for name in ALL if name not in ("rw-register", "phantom", "watch", "log", "jobs")]),
         ("nats", ("set", "unique-ids", "watch")),
         ("pysyncobj", ("append", "register")),
     ],

@@ -111,6 +111,14 @@ CASES = [
         right=batch([3, "a"], [4, "b"]),
         wrong=batch([4, "b"]),
     ),
+    case(
+        "jobs",
+        ("submit", {"job": "a", "records": [1, 2]}, None),
+        ("state", {"job": "a"}, "succeeded"),
+        ("output", {"job": "a"}),
+        right=[2, 1],
+        wrong=[1],
+    ),
     case("unique-ids", ("generate", None, 1), ("generate", None), right=2, wrong=1),
     case(
         "bank", ("read", None, [5, 5]), ("transfer", MOVE, True), ("read", None), right=[3, 7], wrong=[3, 5]

@@ -1,0 +1,134 @@
+"""Judges a history of jobs. A pass needs more than the absence of violations: each job must be accounted for."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from crosswind.checkers.history import History
+from crosswind.checkers.jobs.exposure import Exposure, exposure_of, fault_periods, last_heal_ns
+from crosswind.checkers.jobs.records import ENDED, FAILED, STATES, SUCCEEDED, Job, jobs_of
+from crosswind.checkers.jobs.rules import violations
+from crosswind.checkers.verdict import Verdict, conclude
+from crosswind.checkers.words import count
+
+NAME = "jobs"
+
+
+def jobs(history: History) -> Verdict:
+    """Check that each accepted job ends, and that its output has each record once, or does not exist if it failed."""
+    all_jobs = jobs_of(history)
+    healed_ns = last_heal_ns(history)
+    anomalies = [anomaly for job in all_jobs for anomaly in violations(job, healed_ns)]
+    anomalies.sort(key=lambda anomaly: anomaly.time_ns or 0)
+
+    submitted = [job for job in all_jobs if job.submissions]
+    succeeded = [job for job in submitted if job.end == SUCCEEDED]
+    outcomes = Counter(map(_outcome, submitted))
+    record_count = sum(len(job.records) for job in succeeded)
+    faults = fault_periods(history)
+    exposure = exposure_of(submitted, faults)
+    had_faults = bool(faults or history.nemesis_ops)
+
+    vacuous = []
+    if not succeeded:
+        vacuous.append(
+            f"no job succeeded, so no output was checked ({_listed(outcomes) or 'none was submitted'})"
+        )
+    if had_faults and not exposure.faults:
+        vacuous.append(_why_unexposed(exposure))
+
+    summary = f"{count(len(submitted), 'job')} ({_listed(outcomes)})"
+    summary += f"; {count(record_count, 'record')} came out once each"
+    if had_faults:
+        summary += f"; {_describe(exposure, len(faults))}"
+    return conclude(
+        NAME,
+        summary,
+        anomalies=anomalies,
+        unknown=list(_unaccounted(submitted)) if any(map(_exists, submitted)) else [],
+        vacuous=vacuous,
+        warnings=[] if anomalies else list(_warnings(submitted, exposure)),
+        evidence={
+            "jobs": dict(sorted(outcomes.items())),
+            "records": record_count,
+            "submitted_again": sum(len(job.submissions) > 1 for job in submitted),
+            "attempts": sum(len(job.attempts or ()) for job in submitted),
+            "running_known_from": "attempts" if exposure.by_attempts else "states",
+            "faults_that_met_a_task": exposure.faults,
+            "jobs_met_by_a_fault": len(exposure.jobs),
+        },
+    )
+
+
+def _outcome(job: Job) -> str:
+    if job.end == FAILED and job.is_meant_to_fail:
+        return "failed as they should"
+    if job.end is not None:
+        return job.end
+    if job.is_refused:
+        return "refused"
+    return "unfinished" if _exists(job) else "never arrived"
+
+
+def _exists(job: Job) -> bool:
+    return bool(job.acceptances or job.seen_as(*STATES) or job.shown_outputs)
+
+
+def _listed(outcomes: Counter[str]) -> str:
+    return ", ".join(f"{number:,} {outcome}" for outcome, number in outcomes.most_common())
+
+
+def _unaccounted(submitted: Sequence[Job]) -> Iterator[str]:
+    """Yield a reason for each way in which clients did not look closely enough at some jobs."""
+    jobs_by_gap: dict[str, list[str]] = {}
+    for job in submitted:
+        if gap := _gap(job):
+            jobs_by_gap.setdefault(gap, []).append(job.name)
+    for gap, names in jobs_by_gap.items():
+        yield f"{gap} of {count(len(names), 'job')}, such as {names[0]}"
+
+
+def _gap(job: Job) -> str | None:
+    """Return what no client saw of a job, or None if the job is accounted for."""
+    if not _exists(job):
+        # The job was refused, or its submission was lost. Somebody must have looked whether it ran all the same.
+        last_sent_ns = max((call.completion or call.invoke).time_ns for call in job.submissions)
+        was_sought = any(read.invoke.time_ns >= last_sent_ns for read in job.outputs)
+        return None if was_sought else "no client looked for the output after the failed submission"
+
+    ends = job.seen_as(*ENDED)
+    if not ends:
+        return "no client saw the end"
+    ended_ns = min(read.done.time_ns for read in ends)
+    # A read at the very moment of the end counts as concurrent, so finding nothing then proves nothing.
+    was_read = any(
+        read.invoke.time_ns > ended_ns
+        or (read.invoke.time_ns == ended_ns and (read.records or job.end != SUCCEEDED))
+        for read in job.outputs
+    )
+    return None if was_read else "no client read the output after the end"
+
+
+def _describe(exposure: Exposure, fault_count: int) -> str:
+    faults = f"{exposure.faults} of {count(fault_count, 'fault')}"
+    if not exposure.by_attempts:
+        return f"{faults} met a job that clients saw running"
+    return (
+        f"by the system's attempts, {faults} met a running task, {exposure.direct_hits} of them on its worker"
+    )
+
+
+def _why_unexposed(exposure: Exposure) -> str:
+    if exposure.by_attempts:
+        return "no fault met a running task, by the system's attempts; let each task take longer"
+    return "no fault met a job that clients saw running; let each task take longer, and let `state` return 'running'"
+
+
+def _warnings(submitted: Sequence[Job], exposure: Exposure) -> Iterator[str]:
+    # A scheduler may give up on a job, so this is no violation. But its user will want to know.
+    given_up = [job for job in submitted if job.end not in (None, SUCCEEDED) and not job.is_meant_to_fail]
+    if given_up:
+        yield f"the system gave up {count(len(given_up), 'job')} that could have succeeded, such as {given_up[0].name}"
+    if exposure.jobs and not any(job.end == SUCCEEDED for job in exposure.jobs):
+        yield "no job that met a fault succeeded, so the run does not show that a retry counts each record once"

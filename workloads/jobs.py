@@ -1,0 +1,218 @@
+"""A workload for job schedulers: each accepted job should end, with each of its records in its output once."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from random import Random
+from typing import Any
+
+from crosswind.checkers.jobs.records import ENDED, STATES, Attempt, Submission
+from crosswind.system.interface import Fail
+from crosswind.workloads.answers import many, plain, wrong_shape
+from crosswind.workloads.workload import Drain, Operation, Reads, Value, Workload
+
+# The clients keep this many jobs unfinished. With more, jobs would only wait in a queue, and the run would end later.
+OPEN_JOBS = 4
+MIN_RECORDS = 2
+MAX_RECORDS = 6
+# Job j17 has the records 1700, 1701 and so on, so a reader can tell whose record it is.
+RECORDS_PER_NUMBER = 100
+# The name of a job that nobody submits. Asking for it shows that a node answers.
+NO_JOB = "j0"
+
+# The shares of all operations.
+SUBMITS = 0.2
+OUTPUTS = 0.25
+REPEATS = 0.03  # submissions of a job that was submitted before
+# The share of new jobs that are meant to fail.
+FAILING = 0.15
+# The share of reads that ask for an unfinished job. The others ask for any of the RECENT_JOBS newest.
+READS_OF_OPEN_JOBS = 0.7
+RECENT_JOBS = 20
+# How long the final reads of one job may take, apart from waiting for it.
+FINAL_READS_S = 0.5
+
+
+class Jobs(Workload):
+    """A workload that submits small jobs, watches their states, and reads their outputs.
+
+    A job copies its records to its output. checkers/jobs/records.py describes the operations' values.
+
+    catch_up_s: at the end of the run, how long to wait for the next job to end
+    """
+
+    name = "jobs"
+    use = "job schedulers and batch frameworks"
+    finds = "jobs that are lost or never end, records that are lost or count twice, and partial outputs"
+    proves = "each accepted job ended, with each record in its output once, or with no output if it failed"
+    methods = frozenset({"submit", "state", "output"})
+    optional = frozenset({"submit_failing", "attempts"})
+    answers = ("state", "output", "attempts")
+    write = "submit"
+    operations = ("submit", "state", "output")
+    model = "jobs"
+    catch_up_s = 30.0
+
+    def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
+        self._can_fail = "submit_failing" not in without
+        self._has_attempts = "attempts" not in without
+        self._last_number = 0
+        self._submissions: dict[str, Submission] = {}  # of all jobs that were sent, in that order
+        self._recent: deque[str] = deque(maxlen=RECENT_JOBS)
+        # The jobs that may be waiting or running. It is a dict, because the order of a set depends on the process.
+        self._open: dict[str, None] = {}
+
+    def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
+        choice = rng.random()
+        if not reads_only:
+            if choice < REPEATS and self._recent:
+                return "submit", self._submissions[self._draw_job(rng)]
+            if choice < SUBMITS and len(self._open) < OPEN_JOBS:
+                return "submit", self._new_submission(rng)
+        f = "output" if choice >= 1 - OUTPUTS else "state"
+        return f, {"job": self._draw_job(rng)}
+
+    def _draw_job(self, rng: Random) -> str:
+        if self._open and rng.random() < READS_OF_OPEN_JOBS:
+            return rng.choice(list(self._open))
+        return rng.choice(self._recent) if self._recent else NO_JOB
+
+    def _new_submission(self, rng: Random) -> Submission:
+        self._last_number += 1
+        first_record = self._last_number * RECORDS_PER_NUMBER
+        record_count = rng.randint(MIN_RECORDS, MAX_RECORDS)
+        records = list(range(first_record, first_record + record_count))
+        submission: Submission = {"job": f"j{self._last_number}", "records": records}
+        if self._can_fail and rng.random() < FAILING:
+            submission["fails"] = True
+        return submission
+
+    async def call(self, client: Any, f: str, value: Value) -> Value:
+        if f == "submit":
+            await self._submit(client, value)
+            return value
+
+        job = value["job"]
+        if f == "state":
+            state = _parse_state(await client.state(job))
+            if state is None or state in ENDED:
+                self._open.pop(job, None)
+            return value | {"state": state}
+        if f == "output":
+            # Each job has records, so an empty output means the same as none.
+            return value | {"records": many("output", await client.output(job)) or None}
+        return value | {"attempts": _parse_attempts(await client.attempts(job))}
+
+    async def _submit(self, client: Any, submission: Submission) -> None:
+        job = submission["job"]
+        is_new = job not in self._submissions
+        if is_new:
+            self._submissions[job] = submission
+            self._recent.append(job)
+            self._open[job] = None
+
+        submit = client.submit_failing if submission.get("fails") else client.submit
+        try:
+            await submit(job, list(submission["records"]))
+        except Fail:
+            if is_new:
+                self._open.pop(job, None)
+            raise
+        # A read may have found no such job while the submission was under way.
+        self._open[job] = None
+
+    def final_reads(self) -> Sequence[Operation]:
+        return []
+
+    def probe(self) -> Operation:
+        return "state", {"job": NO_JOB}
+
+    def drains(self, *, first: bool) -> Sequence[Drain]:
+        with_attempts = first and self._has_attempts
+        return [_LastLook(self._submissions, self.catch_up_s, with_attempts=with_attempts).reads]
+
+    @property
+    def long_drain_s(self) -> float:  # type: ignore[override]
+        return 2 * self.catch_up_s + FINAL_READS_S * len(self._submissions)
+
+
+class _LastLook:
+    """The final reads: they wait for each job to end, and then read its output.
+
+    After an error, the harness calls `reads` again with a new client. It goes on with the job at which it stopped.
+    """
+
+    def __init__(self, jobs: Iterable[str], timeout_s: float, *, with_attempts: bool) -> None:
+        self._remaining = deque(jobs)
+        self._timeout_s = timeout_s
+        self._with_attempts = with_attempts
+        self._now_s: Callable[[], float] = asyncio.get_running_loop().time
+        self._last_progress_s = self._now_s()
+
+    def reads(self, client: Any) -> Reads:
+        while self._remaining:
+            job = self._remaining[0]
+            yield from self._wait_for(job)
+            yield "output", {"job": job}
+            if self._with_attempts:
+                yield "attempts", {"job": job}
+            self._remaining.popleft()
+
+    def _wait_for(self, job: str) -> Reads:
+        """Ask for a job's state until it has ended, or until no job has been seen to end for too long."""
+        was_unfinished = False
+        while self._now_s() - self._last_progress_s < self._timeout_s:
+            answer = yield "state", {"job": job}
+            if answer["state"] is None or answer["state"] in ENDED:
+                if was_unfinished:
+                    self._last_progress_s = self._now_s()
+                return
+            was_unfinished = True
+        # `waited_s` tells the checker that the job has had its time.
+        yield "state", {"job": job, "waited_s": self._timeout_s}
+
+
+def _parse_state(answer: Any) -> str | None:
+    state: str | None = plain(answer)
+    if state is not None and state not in STATES:
+        expected = ", ".join(map(repr, STATES))
+        raise wrong_shape("state", answer, f"one of {expected}, or None if there is no such job")
+    return state
+
+
+def _parse_attempts(answer: Any) -> list[Attempt]:
+    """Convert the answer of a client's `attempts` to records whose times are on the run's clock."""
+    attempts = plain(answer) or []
+    if not isinstance(attempts, list) or not all(map(_is_attempt, attempts)):
+        expected = "a list of dicts with 'task', 'worker' and 'started' (seconds, as from time.time())"
+        raise wrong_shape("attempts", answer, expected)
+    return [
+        {
+            "task": str(attempt["task"]),
+            "worker": str(attempt["worker"]),
+            "started_ns": _time_ns(attempt, "started"),
+            "ended_ns": _time_ns(attempt, "ended"),
+            "outcome": str(attempt.get("outcome") or ""),
+        }
+        for attempt in attempts
+    ]
+
+
+def _is_attempt(attempt: Any) -> bool:
+    if not isinstance(attempt, dict) or not attempt.keys() >= {"task", "worker"}:
+        return False
+    times = [attempt.get(key) for key in ("started", "ended", "started_ns", "ended_ns")]
+    has_start = "started" in attempt or "started_ns" in attempt
+    return has_start and all(isinstance(moment, int | float | None) for moment in times)
+
+
+def _time_ns(attempt: Mapping[str, Any], key: str) -> int | None:
+    """Return one of an attempt's times. A client gives it as wall time, or with the suffix _ns on the run's clock."""
+    if attempt.get(f"{key}_ns") is not None:
+        return int(attempt[f"{key}_ns"])
+    if attempt.get(key) is None:
+        return None
+    return int(attempt[key] * 1e9) - time.time_ns() + time.monotonic_ns()
