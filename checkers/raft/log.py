@@ -29,9 +29,12 @@ def log_matching(history: History) -> Verdict:
     if not logs.anomalies:
         # The replay needs one agreed log, so it is skipped if the nodes' logs already differ.
         logs.check_states()
+    summary = f"{len(logs.applied)} committed entries are identical on every node that has them"
+    if logs.first_job_index is not None:
+        summary += f"; snapshots from index {logs.first_job_index} on hold jobs, and were only compared between nodes"
     return conclude(
         NAME,
-        f"{len(logs.applied)} committed entries are identical on every node that has them",
+        summary,
         anomalies=logs.anomalies,
         unknown=gaps,
         vacuous=[] if logs.applied else ["no node applied an entry"],
@@ -52,6 +55,8 @@ class _Logs:
         self.entries: dict[tuple[int, int], tuple[str, int | None, Event]] = {}
         self.applied: dict[int, Event] = {}
         self.applies = 0
+        # Where the replay of `check_states` has ended at a job, if it has.
+        self.first_job_index: int | None = None
         # index -> the first event with a snapshot of the state after it
         self.snapshots: dict[int, Event] = {}
         self.anomalies: list[Anomaly] = []
@@ -92,13 +97,19 @@ class _Logs:
                 self._take_apply(event)
 
     def check_states(self) -> None:
-        """Compare each snapshot's digest with a replay of the applied entries, up to the first unknown entry."""
+        """Compare each snapshot's digest with a replay of the applied entries, up to the first unknown entry.
+
+        The replay also ends at the first job, which it cannot model. Later snapshots are compared only with each other.
+        """
         state = State()
         for index in range(1, max(self.snapshots, default=0) + 1):
             entry = self.applied.get(index)
             if entry is None:
                 return
             state.apply(index, entry["kind"], entry["command"])
+            if state.has_jobs:
+                self.first_job_index = index
+                return
             event = self.snapshots.get(index)
             if event is None:
                 continue

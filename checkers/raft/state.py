@@ -1,6 +1,8 @@
 """A reference state machine, whose state is compared with the state that nodes report.
 
 It does not use the system's code. It was written from docs/event-log.md and the format of snapshots.
+It has no model of the scheduler. What jobs add to a state is only compared between nodes, and the checker `jobs`
+judges what clients saw of it.
 """
 
 from __future__ import annotations
@@ -18,6 +20,8 @@ from crosswind.checkers.raft.agreed_log import SESSION_TICKS, TICK
 PIECE = 1000
 # How many characters of a snapshot's line a message shows.
 MOST_SHOWN = 200
+# The beginnings of the scheduler's lines in a snapshot.
+_JOB_LINES = (b'["job",', b'["job-total",')
 
 
 def long_life() -> Iterator[tuple[str, str]]:
@@ -80,6 +84,8 @@ class State:
 
     def __init__(self) -> None:
         self.index = 0
+        # Whether an entry was a command for the scheduler. From then on, `data` and `digest` lack the jobs.
+        self.has_jobs = False
         self._ticks = 0
         self._lists: dict[str, list[str]] = {}
         self._registers: dict[str, str] = {}
@@ -108,6 +114,8 @@ class State:
                 self._workers[request["worker"]] = {"address": request["address"], "cloud": request["cloud"]}
             elif request["op"] == "worker_silence":
                 self._silent_ms = {**request["silent_ms"]}
+            elif request["op"] == "job":
+                self.has_jobs = True
             else:
                 return self._apply_once(index, request)
         except (ValueError, TypeError, KeyError):
@@ -137,8 +145,11 @@ class State:
 
     def difference(self, data: bytes) -> str:
         """Compare the snapshot `data` with this state, and describe the first difference. Return "" if they match."""
+        actual_lines = data.split(b"\n")
+        if self.has_jobs:
+            actual_lines = [line for line in actual_lines if not line.startswith(_JOB_LINES)]
         for expected_line, actual_line in zip_longest(
-            self.data().split(b"\n"), data.split(b"\n"), fillvalue=b"nothing"
+            self.data().split(b"\n"), actual_lines, fillvalue=b"nothing"
         ):
             if expected_line != actual_line:
                 return f"it has {_shown(actual_line)} where its entries give {_shown(expected_line)}"

@@ -26,6 +26,8 @@ CALLERS: dict[str, tuple[Role, ...]] = {
     "crosswind.orchestrator.v1.OrchestratorService": ("client",),
     "crosswind.worker.v1.WorkerRegistryService": ("worker",),
     "crosswind.worker.v1.TaskService": ("client",),
+    "crosswind.jobs.v1.JobService": ("client",),
+    "crosswind.jobs.v1.WorkService": ("worker",),
     "grpc.health.v1.Health": ("control-plane", "worker", "client"),
 }
 # A connection attempt may take longer (rpc.py): the handshake needs two more round trips.

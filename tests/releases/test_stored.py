@@ -25,6 +25,7 @@ from crosswind.reports.stored import record
 from crosswind.reports.stored.record import load
 from tests.control_plane.nodes import Nodes
 from tests.control_plane.test_one_node import ELEMENTS, read_all
+from tests.scheduler.test_nodes import submit_one
 
 RELEASES = ("e97c215", "6d11ad9")
 HUNT = "reports/hunts/20261226T084637Z-mydb-Forgets-s1"
@@ -206,6 +207,7 @@ def test_a_simulated_run_takes_the_same_steps(stored, capsys):
 def test_a_node_starts_on_old_data(stored, release):
     with Nodes(stored / release / "data", 1) as nodes:
         assert list(asyncio.run(read_all(nodes))) == ELEMENTS
+        assert asyncio.run(submit_one(nodes)).index > len(ELEMENTS)
 
 
 @pytest.mark.slow

@@ -16,6 +16,11 @@
 | EVENT_LOG | "on" keeps all events, as tests need them; "recent" the last 32 to 64 MiB; "off" none | on |
 | RAFT_SEED | seed of the election timeouts | the system's randomness |
 | WORKER_OFFLINE_AFTER_S | seconds without a heartbeat after which a worker counts as offline | 15 |
+| STORE_CLOUD | the cloud of the object store; workers in other clouds move bytes between clouds | aws |
+| JOB_PLACEMENT | which worker gets a task: "any", "nearest" to the store, or FILE.py:FUNCTION | any |
+| JOB_LEASE_S | seconds without a worker's report after which its attempt is lost; at least 4 Raft heartbeats | 5 |
+| JOB_STRAGGLER_S | seconds that an attempt runs at least before its task gets a second one | 5 |
+| JOB_RETENTION_MIN | minutes after its end at which a job is forgotten; its output stays in the store | 60 |
 | TLS_DIR | a directory with certificates (certificates.py): then only their owners may connect | none: no TLS |
 | LOG_LEVEL | DEBUG, INFO, WARNING or ERROR | INFO |
 """
@@ -23,10 +28,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from crosswind.system.orchestrator import settings
+from crosswind.system.orchestrator.jobs import placement
+from crosswind.system.orchestrator.jobs.dispatcher import JobSettings
 from crosswind.system.orchestrator.settings import SettingError
 from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
@@ -54,6 +61,7 @@ class Config:
     worker_offline_after_s: float = 15.0
     tls: Tls | None = None
     log_level: str = "INFO"
+    jobs: JobSettings = field(default_factory=JobSettings)
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -80,6 +88,7 @@ def config_from_env(env: Mapping[str, str]) -> Config:
         worker_offline_after_s=read(env, "WORKER_OFFLINE_AFTER_S", settings.seconds, "15"),
         tls=tls_from_env(env, "control-plane"),
         log_level=read(env, "LOG_LEVEL", settings.log_level, "INFO"),
+        jobs=_job_settings(env),
     )
     if config.node_id in config.peers:
         raise SettingError(f"PEERS contains this node itself ({config.node_id}); list only the other voters")
@@ -89,7 +98,30 @@ def config_from_env(env: Mapping[str, str]) -> Config:
             f"RAFT_HEARTBEAT_MS={config.heartbeat_ms}: expected less than the shortest election timeout "
             f"({min_election_timeout_ms} ms), or followers would start elections without need"
         )
+    if 4 * config.heartbeat_ms > config.jobs.lease_s * 1000:
+        # A leader looks at the leases with each heartbeat, and takes half a lease without a look for a stall.
+        lease_s = 4 * config.heartbeat_ms / 1000
+        return replace(config, jobs=replace(config.jobs, lease_s=lease_s))
     return config
+
+
+def _job_settings(env: Mapping[str, str]) -> JobSettings:
+    read = settings.read
+    return JobSettings(
+        placement=read(env, "JOB_PLACEMENT", placement.parse, "any"),
+        store_cloud=read(env, "STORE_CLOUD", settings.name, "aws"),
+        lease_s=read(env, "JOB_LEASE_S", _lease_s, "5"),
+        straggler_s=read(env, "JOB_STRAGGLER_S", settings.seconds, "5"),
+        retention_ticks=read(env, "JOB_RETENTION_MIN", _integer_between(1, 1_000_000), "60"),
+        accepts_code=bool(env.get("TLS_DIR")),
+    )
+
+
+def _lease_s(text: str) -> float:
+    lease_s = settings.seconds(text)
+    if lease_s < 1:
+        raise ValueError("expected at least 1 second")
+    return lease_s
 
 
 def _peers(text: str) -> dict[str, str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from prometheus_client import CollectorRegistry, Histogram, generate_latest
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric, SummaryMetricFamily
 from prometheus_client.registry import Collector
 
 from crosswind.system.orchestrator.control_plane.replica import Replica
@@ -65,6 +65,7 @@ class Metrics:
     def watch(self, replica: Replica) -> None:
         """Add the metrics that are read from the replica at each scrape."""
         self._registry.register(_ReplicaCollector(replica))
+        self._registry.register(_JobCollector(replica))
 
     def observe_commit(self, latency_s: float) -> None:
         self._latency_s.observe(latency_s)
@@ -110,3 +111,42 @@ class _ReplicaCollector(Collector):
         for state in State:
             role.add_metric([state.value], float(status.role is state))
         yield role
+
+
+class _JobCollector(Collector):
+    """The scheduler's totals. They are replicated, so all nodes report the same, and a restart does not reset them."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+
+    def collect(self) -> Iterator[Metric]:
+        scheduler = self._replica.machine.scheduler
+        totals = scheduler.totals
+        yield GaugeMetricFamily("jobs_active", "Jobs that have not ended.", value=len(scheduler.active))
+
+        jobs = CounterMetricFamily("jobs_ended", "Jobs that have ended, by final state.", labels=["state"])
+        for state in ("succeeded", "failed", "cancelled"):
+            jobs.add_metric([state], totals[f"jobs/{state}"])
+        yield jobs
+
+        attempts = CounterMetricFamily(
+            "job_attempts", "Attempts that have ended, by final state.", labels=["state"]
+        )
+        for state in ("finished", "failed", "expired", "cancelled"):
+            attempts.add_metric([state], totals[f"attempts/{state}"])
+        yield attempts
+
+        phases = SummaryMetricFamily(
+            "job_phase_duration_seconds",
+            "Time from a phase's first attempt to its last result.",
+            labels=["phase"],
+        )
+        for phase in ("map", "reduce", "publish"):
+            phases.add_metric([phase], totals[f"phases/{phase}"], totals[f"phase_ms/{phase}"] / 1000)
+        yield phases
+
+        yield CounterMetricFamily(
+            "job_cross_cloud_bytes",
+            "Bytes that finished attempts outside the store's cloud have read and written.",
+            value=totals["cross_cloud_bytes"],
+        )

@@ -26,15 +26,17 @@ from crosswind.system.orchestrator.control_plane.driver import Driver
 from crosswind.system.orchestrator.control_plane.election_clock import ElectionClock
 from crosswind.system.orchestrator.control_plane.events import RECENT_BYTES, EventFile
 from crosswind.system.orchestrator.control_plane.http import HttpServer
+from crosswind.system.orchestrator.control_plane.job_requests import JobRequests
 from crosswind.system.orchestrator.control_plane.metrics import Metrics
 from crosswind.system.orchestrator.control_plane.replica import Replica
-from crosswind.system.orchestrator.control_plane.requests import Requests
 from crosswind.system.orchestrator.control_plane.service import Service
 from crosswind.system.orchestrator.control_plane.silence import ReplicatedRegistry
 from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
 from crosswind.system.orchestrator.control_plane.transport import GrpcTransport
 from crosswind.system.orchestrator.control_plane.wal import Wal, WalError
 from crosswind.system.orchestrator.pb import (
+    jobs_pb2,
+    jobs_pb2_grpc,
     orchestrator_pb2,
     orchestrator_pb2_grpc,
     raft_pb2,
@@ -111,8 +113,8 @@ class NodeProcess:
         self._metrics.watch(self._replica)
         registry = ReplicatedRegistry(self._replica, config.worker_offline_after_s)
         self._http = HttpServer(self._driver, registry, self._metrics, config.peers)
-        requests = Requests(
-            config.cluster_id, config.node_id, events.boot, config.peers, self._replica, registry
+        requests = JobRequests(
+            config.cluster_id, config.node_id, events.boot, config.peers, self._replica, registry, config.jobs
         )
         self._service = Service(requests, self._driver)
 
@@ -201,17 +203,21 @@ class _AddressError(Exception):
 
 
 async def _grpc_server(raft: GrpcTransport, service: Service, tls: Tls | None) -> grpc.aio.Server:
-    """Create a gRPC server with the node's three services, and a health service that reports each as serving."""
+    """Create a gRPC server with the node's services, and a health service that reports each as serving."""
     server = make_server(tls)
     raft_pb2_grpc.add_RaftServiceServicer_to_server(raft, server)  # type: ignore[no-untyped-call]
     orchestrator_pb2_grpc.add_OrchestratorServiceServicer_to_server(service, server)  # type: ignore[no-untyped-call]
     worker_pb2_grpc.add_WorkerRegistryServiceServicer_to_server(service, server)  # type: ignore[no-untyped-call]
+    jobs_pb2_grpc.add_JobServiceServicer_to_server(service, server)  # type: ignore[no-untyped-call]
+    jobs_pb2_grpc.add_WorkServiceServicer_to_server(service, server)  # type: ignore[no-untyped-call]
     health_service = health.aio.HealthServicer()
     health_pb2_grpc.add_HealthServicer_to_server(health_service, server)
     for module, name in (
         (raft_pb2, "RaftService"),
         (orchestrator_pb2, "OrchestratorService"),
         (worker_pb2, "WorkerRegistryService"),
+        (jobs_pb2, "JobService"),
+        (jobs_pb2, "WorkService"),
     ):
         full_name = module.DESCRIPTOR.services_by_name[name].full_name
         await health_service.set(full_name, health_pb2.HealthCheckResponse.SERVING)

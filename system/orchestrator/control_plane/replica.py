@@ -120,6 +120,8 @@ class Replica:
         self.machine = machine
         # A source of further commands that the leader proposes by itself, such as which workers are silent.
         self.reporter: Reporter | None = None
+        # More such sources, which need not hear of applied entries. Each returns a command if one is due.
+        self.proposers: list[Callable[[], bytes | None]] = []
         self.applied_index = 0
         self.applied_term = 0
         self._snapshot_entries = config.snapshot_entries
@@ -174,10 +176,13 @@ class Replica:
         self._report(now_ns)
 
     def _report(self, now_ns: int) -> None:
-        if self.reporter is None or not self.is_current:
+        if not self.is_current:
             return
-        if command := self.reporter.report():
+        if self.reporter is not None and (command := self.reporter.report()):
             self.node.propose(now_ns, EntryKind.COMMAND, command)
+        for proposer in self.proposers:
+            if command := proposer():
+                self.node.propose(now_ns, EntryKind.COMMAND, command)
 
     def on_message(self, now_ns: int, src: str, message: Message) -> str | None:
         """Handle a peer's message, and return None.

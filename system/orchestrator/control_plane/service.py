@@ -1,4 +1,4 @@
-"""The control plane's gRPC services (proto/orchestrator.proto, proto/worker.proto)."""
+"""The control plane's gRPC services (proto/orchestrator.proto, proto/worker.proto, proto/jobs.proto)."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ import grpc
 
 from crosswind.system.orchestrator.control_plane.driver import Driver
 from crosswind.system.orchestrator.control_plane.requests import Proposal, Reading, Refusal, Requests
+from crosswind.system.orchestrator.pb.jobs_pb2_grpc import JobServiceServicer, WorkServiceServicer
 from crosswind.system.orchestrator.pb.orchestrator_pb2_grpc import OrchestratorServiceServicer
 from crosswind.system.orchestrator.pb.worker_pb2_grpc import WorkerRegistryServiceServicer
 
 
-class Service(OrchestratorServiceServicer, WorkerRegistryServiceServicer):
-    """Implements both gRPC services. All methods share one handler, since `requests` tells requests apart by type."""
+class Service(
+    OrchestratorServiceServicer, WorkerRegistryServiceServicer, JobServiceServicer, WorkServiceServicer
+):
+    """Implements the gRPC services. All methods share one handler, since `requests` tells requests apart by type."""
 
     def __init__(self, requests: Requests, driver: Driver) -> None:
         self._requests = requests
@@ -32,3 +35,5 @@ class Service(OrchestratorServiceServicer, WorkerRegistryServiceServicer):
         return answer
 
     OpenSession = Append = Put = CompareAndSet = Read = Status = RegisterWorker = Heartbeat = serve
+    SubmitJob = GetJob = ListJobs = CancelJob = serve
+    TakeTask = ReportProgress = FinishAttempt = FailAttempt = serve

@@ -1,4 +1,4 @@
-"""The replicated state machine: lists, registers, workers and sessions. Sessions ensure that a command applies once."""
+"""The replicated state machine: lists, registers, workers, jobs, and the sessions that make a command apply once."""
 
 from __future__ import annotations
 
@@ -7,6 +7,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from google.protobuf.json_format import ParseDict, ParseError
+
+from crosswind.system.orchestrator.jobs.scheduler import Scheduler
+from crosswind.system.orchestrator.pb import jobs_pb2
 from crosswind.system.orchestrator.raft.log import EntryKind, LogEntry
 
 
@@ -60,7 +64,8 @@ class StateMachine:
       {"op": "cas", "client", "seq", "key", "value", "expected"}   result {"index", "swapped"}
       {"op": "register_worker", "worker", "address", "cloud"}      result {"index"}
       {"op": "worker_silence", "silent_ms": {worker: integer}}     result {"index"}
-      {"op": "tick"}, which removes expired sessions            result {"index"}
+      {"op": "tick"}, which removes expired sessions and jobs      result {"index"}
+      {"op": "job", "command": a Command of proto/jobs.proto}      result {"answer": the scheduler's answer}
     A session entry's command is {"client"}, result {"index"}.
     `seq` is an integer from 0 on. `expected` is null if the register should be unset. If a worker registers
     again, the new registration replaces the old one.
@@ -79,6 +84,7 @@ class StateMachine:
         # The last report of how long each worker was silent (silence.py). It is replaced, never changed.
         self.silent_ms: dict[str, int] = {}
         self.sessions: dict[str, Session] = {}
+        self.scheduler = Scheduler()
         self.ticks = 0
 
     def apply(self, entry: LogEntry) -> Applied:
@@ -103,6 +109,7 @@ class StateMachine:
         registers = tuple(self.registers.items())
         workers = tuple(self.workers.items())
         sessions = self._session_rows()
+        jobs = self.scheduler.rows()
         ticks = self.ticks
         # This needs no copy, because `silent_ms` is only ever replaced as a whole.
         silences = self.silent_ms.items()
@@ -116,6 +123,7 @@ class StateMachine:
                 for key, value in items:
                     yield name, key, value
             yield from sessions
+            yield from jobs
 
         return lambda: "\n".join(map(_encode, rows())).encode("utf-8", "surrogatepass")
 
@@ -132,6 +140,7 @@ class StateMachine:
         self.workers = {}
         self.sessions = {}
         self.silent_ms = {}
+        self.scheduler = Scheduler()
         for line in _lines(data):
             match json.loads(line):
                 case ["ticks", ticks]:
@@ -146,6 +155,10 @@ class StateMachine:
                     self.silent_ms[worker] = silent_ms
                 case ["session", client, *fields]:
                     self.sessions[client] = Session(*fields)
+                case ["job-total", name, total]:
+                    self.scheduler.totals[name] = total
+                case ["job", encoded, ticks_left]:
+                    self.scheduler.restore_job(encoded, ticks_left)
 
     def restored(self, data: bytes) -> StateMachine:
         """Return a new state machine with the state decoded from `data`. This method may run in another thread."""
@@ -170,6 +183,9 @@ class StateMachine:
                 return self._note_silence(index, command.get("silent_ms"))
             case "tick":
                 return self._tick(index)
+            case "job":
+                answer = self.scheduler.apply(index, _job_command(command.get("command")))
+                return Applied(index, "applied", {"answer": answer})
         return self._apply_once(index, command)
 
     def _open_session(self, index: int, command: dict[str, Any]) -> Applied:
@@ -193,6 +209,7 @@ class StateMachine:
 
     def _tick(self, index: int) -> Applied:
         self.ticks += 1
+        self.scheduler.tick()
         expired_tick = self.ticks - SESSION_TICKS
         self.sessions = {
             client: session for client, session in self.sessions.items() if session.used > expired_tick
@@ -243,6 +260,15 @@ def _lines(data: bytes) -> Iterator[str]:
             end = len(data)
         yield data[start:end].decode("utf-8", "surrogatepass")
         start = end + 1
+
+
+def _job_command(fields: Any) -> jobs_pb2.Command:
+    if not isinstance(fields, dict):
+        raise _MalformedError
+    try:
+        return ParseDict(fields, jobs_pb2.Command())
+    except (ParseError, TypeError, ValueError):
+        raise _MalformedError from None
 
 
 def _text(command: dict[str, Any], name: str) -> str:

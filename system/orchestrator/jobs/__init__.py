@@ -1,5 +1,6 @@
 """MapReduce jobs. Their records are the messages of proto/jobs.proto.
 
 scheduler.py is the replicated state machine, and records.py has the functions that read its records.
-limits.py checks requests, and client.py sends them.
+dispatcher.py makes the leader's decisions, with the function from placement.py. limits.py checks requests, and
+client.py sends them. control_plane/job_requests.py connects all this to the log.
 """

@@ -23,8 +23,6 @@ MAX_ACTIVE_JOBS = 100
 # These two include the jobs that have ended and are not forgotten yet.
 MAX_JOBS = 10_000
 MAX_TASKS = 100_000
-# A job is forgotten this many ticks after its end. A tick is about a minute. Its output stays in the store.
-RETENTION_TICKS = 60
 
 # A job fails when one task has had this many errors of its program, or this many attempts without a result.
 MAX_USER_ERRORS = 3

@@ -89,7 +89,12 @@ class Scheduler:
             return Rejection.FULL
 
         job = pb.Job(
-            spec=spec, state=pb.JOB_PENDING, index=index, submitted_ms=at_ms, store_cloud=submit.store_cloud
+            spec=spec,
+            state=pb.JOB_PENDING,
+            index=index,
+            submitted_ms=at_ms,
+            store_cloud=submit.store_cloud,
+            retention_ticks=submit.retention_ticks,
         )
         for phase, count in task_counts.items():
             job.phases.add(phase=phase, tasks=count)
@@ -240,7 +245,7 @@ class Scheduler:
         job_id = job.spec.id
         del self.active[job_id]
         self.jobs[job_id] = records.public_view(job, with_tasks=True)
-        self._ticks_left[job_id] = limits.RETENTION_TICKS
+        self._ticks_left[job_id] = job.retention_ticks
 
     def tick(self) -> None:
         """Note that about a minute has passed, and forget the jobs that ended long enough ago."""

@@ -212,7 +212,7 @@ class PhaseSummary(_message.Message):
     def __init__(self, phase: _Optional[_Union[Phase, str]] = ..., tasks: _Optional[int] = ..., finished_tasks: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ...) -> None: ...
 
 class Job(_message.Message):
-    __slots__ = ("spec", "state", "index", "submitted_ms", "ended_ms", "phases", "tasks", "store_cloud", "cross_cloud_bytes", "failure", "output", "manifest_key")
+    __slots__ = ("spec", "state", "index", "submitted_ms", "ended_ms", "phases", "tasks", "store_cloud", "cross_cloud_bytes", "failure", "output", "manifest_key", "retention_ticks")
     SPEC_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -225,6 +225,7 @@ class Job(_message.Message):
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_FIELD_NUMBER: _ClassVar[int]
     MANIFEST_KEY_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_TICKS_FIELD_NUMBER: _ClassVar[int]
     spec: JobSpec
     state: JobState
     index: int
@@ -237,7 +238,8 @@ class Job(_message.Message):
     failure: Failure
     output: _containers.RepeatedCompositeFieldContainer[Part]
     manifest_key: str
-    def __init__(self, spec: _Optional[_Union[JobSpec, _Mapping]] = ..., state: _Optional[_Union[JobState, str]] = ..., index: _Optional[int] = ..., submitted_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., phases: _Optional[_Iterable[_Union[PhaseSummary, _Mapping]]] = ..., tasks: _Optional[_Iterable[_Union[Task, _Mapping]]] = ..., store_cloud: _Optional[str] = ..., cross_cloud_bytes: _Optional[int] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., output: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., manifest_key: _Optional[str] = ...) -> None: ...
+    retention_ticks: int
+    def __init__(self, spec: _Optional[_Union[JobSpec, _Mapping]] = ..., state: _Optional[_Union[JobState, str]] = ..., index: _Optional[int] = ..., submitted_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., phases: _Optional[_Iterable[_Union[PhaseSummary, _Mapping]]] = ..., tasks: _Optional[_Iterable[_Union[Task, _Mapping]]] = ..., store_cloud: _Optional[str] = ..., cross_cloud_bytes: _Optional[int] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., output: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., manifest_key: _Optional[str] = ..., retention_ticks: _Optional[int] = ...) -> None: ...
 
 class SubmitJobRequest(_message.Message):
     __slots__ = ("cluster_id", "spec")
@@ -338,12 +340,14 @@ class AttemptResponse(_message.Message):
 class Command(_message.Message):
     __slots__ = ("at_ms", "submit", "assign", "finish", "fail", "expire", "cancel")
     class Submit(_message.Message):
-        __slots__ = ("spec", "store_cloud")
+        __slots__ = ("spec", "store_cloud", "retention_ticks")
         SPEC_FIELD_NUMBER: _ClassVar[int]
         STORE_CLOUD_FIELD_NUMBER: _ClassVar[int]
+        RETENTION_TICKS_FIELD_NUMBER: _ClassVar[int]
         spec: JobSpec
         store_cloud: str
-        def __init__(self, spec: _Optional[_Union[JobSpec, _Mapping]] = ..., store_cloud: _Optional[str] = ...) -> None: ...
+        retention_ticks: int
+        def __init__(self, spec: _Optional[_Union[JobSpec, _Mapping]] = ..., store_cloud: _Optional[str] = ..., retention_ticks: _Optional[int] = ...) -> None: ...
     class Assign(_message.Message):
         __slots__ = ("candidates", "worker_id", "cloud")
         CANDIDATES_FIELD_NUMBER: _ClassVar[int]

@@ -1,0 +1,251 @@
+"""Translates the requests of proto/jobs.proto into log entries and reads, as requests.py does for the others."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+import grpc
+from google.protobuf.json_format import MessageToDict
+
+from crosswind.system.orchestrator.control_plane.registry import Registry
+from crosswind.system.orchestrator.control_plane.replica import Applied, Replica
+from crosswind.system.orchestrator.control_plane.requests import (
+    MAX_ID_BYTES,
+    Proposal,
+    Reading,
+    Refusal,
+    Requests,
+)
+from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
+from crosswind.system.orchestrator.jobs import limits, records
+from crosswind.system.orchestrator.jobs.dispatcher import Dispatcher, JobSettings
+from crosswind.system.orchestrator.jobs.placement import Worker
+from crosswind.system.orchestrator.jobs.scheduler import Rejection
+from crosswind.system.orchestrator.pb import jobs_pb2 as pb
+from crosswind.system.orchestrator.raft.log import EntryKind
+
+# How soon a worker without a task asks again. The first delays each phase, and the second only a job's start.
+BUSY_POLL_S = 0.05
+IDLE_POLL_S = 0.25
+# A worker may miss all but one of these reports.
+REPORTS_PER_LEASE = 5
+MAX_LISTED_JOBS = 1000
+
+_WORKER_REQUESTS = (
+    pb.TakeTaskRequest,
+    pb.ReportProgressRequest,
+    pb.FinishAttemptRequest,
+    pb.FailAttemptRequest,
+)
+REJECTIONS = {
+    Rejection.NO_SUCH_JOB: Refusal(
+        grpc.StatusCode.NOT_FOUND, "no such job: it was never accepted, or it ended long ago and is forgotten"
+    ),
+    Rejection.ID_TAKEN: Refusal(
+        grpc.StatusCode.INVALID_ARGUMENT, "a different job has this id already; choose another id"
+    ),
+    Rejection.FULL: Refusal(
+        grpc.StatusCode.OUT_OF_RANGE,
+        f"the scheduler is full: it holds at most {limits.MAX_ACTIVE_JOBS} unfinished jobs, and"
+        f" {limits.MAX_JOBS} jobs with {limits.MAX_TASKS} tasks in all; wait, or cancel a job",
+    ),
+}
+NEEDS_TLS = (
+    "this cluster has no TLS, so it cannot tell who sends it code, and runs only built-in jobs;"
+    " start it with TLS_DIR to submit a Python file"
+)
+
+
+class JobRequests(Requests):
+    """Handles all requests to one node, those about jobs included. It also has the replica propose `expire`.
+
+    now_s, wall_s: the node's monotonic clock and its wall clock
+    """
+
+    def __init__(
+        self,
+        cluster_id: str,
+        node_id: str,
+        boot: int,
+        peers: Mapping[str, str],
+        replica: Replica,
+        registry: Registry,
+        settings: JobSettings,
+        now_s: Callable[[], float] = time.monotonic,
+        wall_s: Callable[[], float] = time.time,
+    ) -> None:
+        super().__init__(cluster_id, node_id, boot, peers, replica, registry)
+        self._settings = settings
+        self._now_s = now_s
+        self._wall_s = wall_s
+        self._dispatcher = Dispatcher(settings)
+        self._dispatcher_term = 0
+        replica.proposers.append(self.expire_command)
+
+    def begin(self, request: Any) -> Any:
+        if request.DESCRIPTOR.file is not pb.DESCRIPTOR:
+            return super().begin(request)
+        problem = self._problem(request) or self._job_problem(request)
+        if problem is not None:
+            return Refusal(grpc.StatusCode.INVALID_ARGUMENT, problem)
+        if isinstance(request, _WORKER_REQUESTS):
+            return self._begin_for_worker(request)
+        return self._begin_for_client(request)
+
+    def _begin_for_client(self, request: Any) -> Any:
+        match request:
+            case pb.SubmitJobRequest():
+                return self.submit(request.spec)
+            case pb.GetJobRequest():
+                return self.get(request)
+            case pb.ListJobsRequest():
+                return Reading(_list_jobs)
+        return self._propose(cancel=pb.Command.Cancel(job_id=request.job_id))
+
+    def _begin_for_worker(self, request: Any) -> Any:
+        match request:
+            case pb.TakeTaskRequest():
+                return self._take_task(request.worker_id)
+            case pb.ReportProgressRequest():
+                return self._report_progress(request.attempt)
+            case pb.FinishAttemptRequest():
+                return self._propose(finish=pb.Command.Finish(attempt=request.attempt, result=request.result))
+        failure = limits.shortened(request.failure)
+        return self._propose(fail=pb.Command.Fail(attempt=request.attempt, failure=failure))
+
+    def submit(self, spec: pb.JobSpec) -> Proposal:
+        """Propose a job. Its submitter gets an answer only when the entry is committed."""
+        settings = self._settings
+        submit = pb.Command.Submit(
+            spec=spec, store_cloud=settings.store_cloud, retention_ticks=settings.retention_ticks
+        )
+        return self._propose(submit=submit)
+
+    def get(self, request: pb.GetJobRequest) -> Reading:
+        """Read a job linearizably, because a deposed leader may know only an earlier state of it."""
+        return Reading(partial(read_job, request))
+
+    def expire_command(self) -> bytes | None:
+        """Return the command that ends the attempts whose leases have run out, or None if there are none."""
+        scheduler = self._replica.machine.scheduler
+        if not scheduler.active:
+            return None
+        attempts = self._current_dispatcher().expired(scheduler, self._now_s())
+        if not attempts:
+            return None
+        return self._propose(expire=pb.Command.Expire(attempts=attempts)).command
+
+    def _job_problem(self, request: Any) -> str | None:
+        """Return why a request about jobs is invalid, or None."""
+        match request:
+            case pb.SubmitJobRequest():
+                if request.spec.program.key and not self._settings.accepts_code:
+                    return NEEDS_TLS
+                return limits.spec_problem(request.spec)
+            case pb.CancelJobRequest():
+                return _id_problem(request.job_id)
+            case pb.FinishAttemptRequest():
+                return _id_problem(request.attempt.job_id) or limits.result_problem(request.result)
+            case pb.FailAttemptRequest():
+                return _id_problem(request.attempt.job_id)
+        return None
+
+    def _take_task(self, worker_id: str) -> Proposal | pb.TakeTaskResponse | Refusal:
+        if not self._replica.is_current:
+            return self._redirect_worker()
+        machine = self._replica.machine
+        registration = machine.workers.get(worker_id)
+        if registration is None:
+            return pb.TakeTaskResponse(retry_after_s=IDLE_POLL_S)
+
+        worker = Worker(worker_id, registration["cloud"])
+        dispatcher = self._current_dispatcher()
+        dispatcher.hear(worker, self._now_s())
+        candidates = dispatcher.candidates(machine.scheduler, worker, self._now_s(), self._now_ms())
+        if not candidates:
+            return pb.TakeTaskResponse(retry_after_s=BUSY_POLL_S if machine.scheduler.active else IDLE_POLL_S)
+        return self._propose(
+            assign=pb.Command.Assign(candidates=candidates, worker_id=worker.id, cloud=worker.cloud)
+        )
+
+    def _report_progress(self, attempt_id: pb.AttemptId) -> pb.AttemptResponse | Reading | Refusal:
+        if not self._replica.is_current:
+            return self._redirect_worker()
+        found = self._replica.machine.scheduler.find(attempt_id)
+        if found is None:
+            # A later leader may have started the attempt, so only a linearizable read may call it unknown.
+            return Reading(
+                lambda machine, _: pb.AttemptResponse(state=machine.scheduler.state_of(attempt_id))
+            )
+
+        _, _, attempt = found
+        dispatcher = self._current_dispatcher()
+        dispatcher.hear(Worker(attempt.worker_id, attempt.cloud), self._now_s())
+        if attempt.state == pb.ATTEMPT_RUNNING:
+            dispatcher.renew(attempt_id, self._now_s())
+        return pb.AttemptResponse(state=attempt.state)
+
+    def _redirect_worker(self) -> Refusal:
+        """Name the leader. A new leader names none until it has applied all earlier entries."""
+        leader_id = self._replica.status().leader_id
+        return self.redirect(None if leader_id == self._node_id else leader_id)
+
+    def _response(self, request: Any, applied: Applied) -> Any:
+        if request.DESCRIPTOR.file is not pb.DESCRIPTOR:
+            return super()._response(request, applied)
+        answer = applied.result["answer"]
+        if isinstance(answer, Rejection):
+            return REJECTIONS[answer]
+        if not isinstance(request, pb.TakeTaskRequest):
+            return answer
+        if answer is None:  # other workers have taken all candidates
+            return pb.TakeTaskResponse(retry_after_s=BUSY_POLL_S)
+        response = pb.TakeTaskResponse(assignment=answer)
+        response.assignment.report_interval_s = self._settings.lease_s / REPORTS_PER_LEASE
+        return response
+
+    def _current_dispatcher(self) -> Dispatcher:
+        term = self._replica.node.current_term
+        if term != self._dispatcher_term:
+            self._dispatcher = Dispatcher(self._settings)
+            self._dispatcher_term = term
+        return self._dispatcher
+
+    def _propose(self, **kind: Any) -> Proposal:
+        command = MessageToDict(pb.Command(at_ms=self._now_ms(), **kind), preserving_proto_field_name=True)
+        entry = json.dumps({"op": "job", "command": command}, separators=(",", ":"), ensure_ascii=False)
+        return Proposal(EntryKind.COMMAND, entry.encode())
+
+    def _now_ms(self) -> int:
+        return max(int(self._wall_s() * 1000), 1)  # in the records, 0 means "not yet"
+
+
+def _id_problem(job_id: str) -> str | None:
+    if len(job_id.encode()) > MAX_ID_BYTES:
+        return f"the job's id is longer than {MAX_ID_BYTES} bytes, so no job has it"
+    return None
+
+
+def read_job(
+    request: pb.GetJobRequest, machine: StateMachine, _applied_index: int
+) -> pb.JobResponse | Refusal:
+    job = machine.scheduler.jobs.get(request.job_id)
+    if job is None:
+        return REJECTIONS[Rejection.NO_SUCH_JOB]
+    return pb.JobResponse(job=records.public_view(job, with_tasks=request.with_tasks))
+
+
+def _list_jobs(machine: StateMachine, _applied_index: int) -> pb.ListJobsResponse:
+    jobs = list(machine.scheduler.jobs.values())
+    response = pb.ListJobsResponse(omitted=max(len(jobs) - MAX_LISTED_JOBS, 0))
+    for job in jobs[-MAX_LISTED_JOBS:]:
+        view = records.public_view(job)
+        view.ClearField("output")
+        if view.HasField("failure"):
+            view.failure.CopyFrom(pb.Failure(message=job.failure.message))
+        response.jobs.append(view)
+    return response

@@ -1,0 +1,173 @@
+"""The leader's decisions: which task a worker gets, and which attempts are lost.
+
+Nothing here is replicated. Each decision becomes a command, and the scheduler checks it again when it applies it.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import chain, islice
+from statistics import median
+
+from crosswind.system.orchestrator.jobs import records
+from crosswind.system.orchestrator.jobs.placement import Placement, Worker, any_worker
+from crosswind.system.orchestrator.jobs.scheduler import Scheduler
+from crosswind.system.orchestrator.pb import jobs_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+# Workers that ask at the same time get the same candidates, and each takes the first one that is left.
+CANDIDATES = 8
+# The pause after a failed attempt doubles up to a limit, so that a task's attempts outlast two minutes without a store.
+FIRST_RETRY_MS = 100
+LONGEST_RETRY_MS = 10_000
+# A worker that has just failed or lost a task waits this much longer than the others, since it may be the cause.
+SAME_WORKER_MS = 1000
+# Once half of a phase has finished, an attempt is a straggler if it has run this many times as long as their median.
+STRAGGLER_FACTOR = 3
+
+# (job id, phase, task, attempt number)
+_AttemptKey = tuple[str, int, int, int]
+
+
+@dataclass(frozen=True, slots=True)
+class JobSettings:
+    """How a node schedules jobs while it leads.
+
+    store_cloud:     the cloud of the object store
+    lease_s:         an attempt is lost if its worker has not reported on it for this long
+    straggler_s:     no attempt that is younger counts as a straggler
+    retention_ticks: how long a job is remembered after its end. A tick is about a minute
+    accepts_code:    whether jobs may bring a program. That needs TLS, or anybody could run code on the workers
+    """
+
+    placement: Placement = any_worker
+    store_cloud: str = "aws"
+    lease_s: float = 5.0
+    straggler_s: float = 5.0
+    retention_ticks: int = 60
+    accepts_code: bool = False
+
+
+class Dispatcher:
+    """What one leader knows in one term. A new leader starts with a new dispatcher, so every lease starts anew.
+
+    Arguments named `now_s` are monotonic times. Those named `now_ms` are wall-clock times, like those in the records.
+    """
+
+    def __init__(self, settings: JobSettings) -> None:
+        self._settings = settings
+        # When each running attempt was last reported, or else when this leader first saw it.
+        self._renewed_s: dict[_AttemptKey, float] = {}
+        self._heard_s: dict[Worker, float] = {}
+        self._checked_s: float | None = None
+
+    def hear(self, worker: Worker, now_s: float) -> None:
+        self._heard_s[worker] = now_s
+
+    def renew(self, attempt_id: pb.AttemptId, now_s: float) -> None:
+        self._renewed_s[_key(attempt_id)] = now_s
+
+    def expired(self, scheduler: Scheduler, now_s: float) -> list[pb.AttemptId]:
+        """Return the attempts whose leases have run out. Call this several times a second."""
+        lease_s = self._settings.lease_s
+        if self._checked_s is not None:
+            if now_s - self._checked_s < lease_s / 20:
+                return []
+            if now_s - self._checked_s > lease_s / 2:
+                # This node was stalled, so it cannot blame the workers for their silence.
+                self._renewed_s.clear()
+        self._checked_s = now_s
+
+        expired = []
+        renewed_s = {}
+        for attempt_id in _running_attempts(scheduler):
+            key = _key(attempt_id)
+            renewed_s[key] = self._renewed_s.get(key, now_s)
+            if now_s - renewed_s[key] >= lease_s:
+                expired.append(attempt_id)
+                renewed_s[key] = now_s  # so that it is not proposed again while the entry commits
+        self._renewed_s = renewed_s
+        return expired
+
+    def candidates(
+        self, scheduler: Scheduler, worker: Worker, now_s: float, now_ms: int
+    ) -> list[pb.AttemptId]:
+        """Return the attempts that a worker could start, best first: older jobs before newer, and stragglers last."""
+        lease_s = self._settings.lease_s
+        live_workers = [other for other, heard_s in self._heard_s.items() if now_s - heard_s < lease_s]
+        jobs = scheduler.active.values()
+        waiting = ((job, task) for job in jobs for task in self.waiting_tasks(job, worker, now_ms))
+        straggling = ((job, task) for job in jobs for task in self.stragglers(job, worker, now_ms))
+        allowed = (
+            records.identify(job, task, len(task.attempts) + 1)
+            for job, task in chain(waiting, straggling)
+            if scheduler.can_start(job, task, len(task.attempts) + 1)
+            and self._is_placed(job, task, worker, live_workers)
+        )
+        return list(islice(allowed, CANDIDATES))
+
+    def waiting_tasks(self, job: pb.Job, worker: Worker, now_ms: int) -> Iterator[pb.Task]:
+        """Yield the tasks of the job's current phase that nobody runs or has finished."""
+        for task in records.tasks_of(job, records.current_phase(job)):
+            is_taken = any(
+                attempt.state in (pb.ATTEMPT_RUNNING, pb.ATTEMPT_FINISHED) for attempt in task.attempts
+            )
+            if not is_taken and not _must_wait(task, worker, now_ms):
+                yield task
+
+    def stragglers(self, job: pb.Job, worker: Worker, now_ms: int) -> Iterator[pb.Task]:
+        """Yield the tasks that another worker has been running for much longer than the phase's other tasks took."""
+        tasks = records.tasks_of(job, records.current_phase(job))
+        durations_ms = [
+            attempt.ended_ms - attempt.started_ms
+            for task in tasks
+            for attempt in records.attempts_in(task, pb.ATTEMPT_FINISHED)
+        ]
+        if 2 * len(durations_ms) < len(tasks):
+            return
+        limit_ms = max(STRAGGLER_FACTOR * median(durations_ms), self._settings.straggler_s * 1000)
+        for task in tasks:
+            for attempt in records.attempts_in(task, pb.ATTEMPT_RUNNING):
+                is_slow = now_ms - attempt.started_ms > limit_ms
+                # A second attempt that fails must not be repeated until the task has no attempts left.
+                is_latest = attempt.number == len(task.attempts)
+                if is_slow and is_latest and attempt.worker_id != worker.id:
+                    yield task
+
+    def _is_placed(self, job: pb.Job, task: pb.Task, worker: Worker, live_workers: list[Worker]) -> bool:
+        try:
+            return self._settings.placement(job, task, worker, live_workers)
+        except Exception:
+            # A user's function must neither end the node nor stop all jobs.
+            log.exception(
+                "the function in JOB_PLACEMENT has raised, so the task goes to the worker that asks"
+            )
+            return True
+
+
+def _must_wait(task: pb.Task, worker: Worker, now_ms: int) -> bool:
+    """Return whether it is too early for a worker to try a task again."""
+    if not task.attempts:
+        return False
+    last = task.attempts[-1]
+    pause_ms = 0
+    if last.state == pb.ATTEMPT_FAILED:
+        pause_ms = min(FIRST_RETRY_MS << (last.number - 1), LONGEST_RETRY_MS)
+    if last.worker_id == worker.id:
+        pause_ms += SAME_WORKER_MS
+    # An end in the future was stamped by a clock that is ahead of this one, and must not hold the task up.
+    return 0 <= now_ms - last.ended_ms < pause_ms
+
+
+def _running_attempts(scheduler: Scheduler) -> Iterator[pb.AttemptId]:
+    for job in scheduler.active.values():
+        for task in records.tasks_of(job, records.current_phase(job)):
+            for attempt in records.attempts_in(task, pb.ATTEMPT_RUNNING):
+                yield records.identify(job, task, attempt.number)
+
+
+def _key(attempt_id: pb.AttemptId) -> _AttemptKey:
+    return attempt_id.job_id, attempt_id.phase, attempt_id.task, attempt_id.number
