@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from crosswind.clusters.errors import ClusterError
     from crosswind.clusters.proxies.exchanges import Parser
     from crosswind.harness.api import run
+    from crosswind.harness.by_hand.client import ClusterClient, ClusterUnavailable
     from crosswind.harness.errors import PlanError, RehearsalError
     from crosswind.harness.explore import ExplorationFailed, IncompleteExploration, explore, new_key
     from crosswind.harness.explore.disk.command import Command
@@ -59,7 +60,9 @@ if TYPE_CHECKING:
 __all__ = [
     "Anomaly",
     "App",
+    "ClusterClient",
     "ClusterError",
+    "ClusterUnavailable",
     "Command",
     "Compacted",
     "Crashed",
@@ -114,6 +117,7 @@ _HOMES = {
     "clusters.errors": ("ClusterError",),
     "clusters.proxies.exchanges": ("Parser",),
     "harness.api": ("run",),
+    "harness.by_hand.client": ("ClusterClient", "ClusterUnavailable"),
     "harness.errors": ("PlanError", "RehearsalError"),
     "harness.explore": ("ExplorationFailed", "IncompleteExploration", "explore", "new_key"),
     "harness.explore.disk.command": ("Command",),

@@ -9,6 +9,7 @@ injection/  injects and heals the faults
 judging/    passes the history to the checkers, during the run and after it
 search/     makes many runs: hunts, sweeps, replays and shrinking
 explore/    tries the faults and the orders of an application's requests one by one
+by_hand/    finds and uses a running cluster of the orchestrator
 plugin/     the pytest plugin
 cli/        the `crosswind` command
 """

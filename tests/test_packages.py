@@ -92,7 +92,8 @@ LAYERS = {
         "scripted": _ONE_RUN,
         "explore": (*_ONE_RUN, "scripted"),
         "hunt": (*_ONE_RUN, "search"),
-        "cli": (*_ONE_RUN, "search", "hunt", "plugin", "scripted", "explore"),
+        "by_hand": (),
+        "cli": (*_ONE_RUN, "by_hand", "search", "hunt", "plugin", "scripted", "explore"),
     },
 }
 # Entry points that users import.

@@ -135,6 +135,15 @@ COMMANDS = (
         group=_BY_HAND,
     ),
     Command(
+        "cluster",
+        "start it, see its status, write and read, inject faults",
+        "Use the orchestrator's cluster by hand: the containers of `make sim-up`, or the local processes of"
+        " `crosswind cluster up`. Exit codes: 0 done, 1 not done, 2 unknown whether it was done,"
+        " 64 bad input or no cluster.",
+        "crosswind.harness.cli.cluster",
+        group="use the included orchestrator",
+    ),
+    Command(
         "sweep",
         "run many seeds in the simulator",
         "Run seed after seed in the simulator and stop at the first violation. Exit codes: 0 no violation,"

@@ -1,0 +1,9 @@
+"""The orchestrator's cluster as a user operates it by hand: `crosswind cluster` and `crosswind.ClusterClient`.
+
+location.py       where a running cluster listens, and the credentials for it
+in_containers.py  finds the cluster of `make sim-up` or `docker compose up`
+in_processes.py   runs and finds the cluster of `crosswind cluster up`
+finding.py        chooses between those two
+client.py         sends requests to the leader
+status.py         asks every node for its state
+"""
