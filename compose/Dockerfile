@@ -60,7 +60,8 @@ CMD ["python", "-m", "compose.node.control_plane"]
 
 FROM node AS worker
 COPY --from=worker-deps /worker-site /opt/worker-site
-ENV PYTHONPATH=/app:/opt/site:/opt/worker-site
+# Tasks of jobs sort in temporary files. /tmp is in memory, and would count against the container's limit.
+ENV PYTHONPATH=/app:/opt/site:/opt/worker-site TMPDIR=/var/tmp
 COPY compose/__init__.py compose/
 COPY compose/node/__init__.py compose/node/worker.py compose/node/
 COPY crosswind/__init__.py crosswind/_moved.py crosswind/

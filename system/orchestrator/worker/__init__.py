@@ -1,1 +1,1 @@
-"""A worker: it registers with the control plane's leader, sends heartbeats, and runs tasks on request."""
+"""A worker: it registers with the control plane's leader, sends heartbeats, and runs tasks on request and for jobs."""

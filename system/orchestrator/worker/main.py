@@ -19,6 +19,7 @@ from crosswind.system.orchestrator.tls import listen, make_server
 from crosswind.system.orchestrator.worker import config as worker_config
 from crosswind.system.orchestrator.worker.agent import Agent
 from crosswind.system.orchestrator.worker.config import Config
+from crosswind.system.orchestrator.worker.executor import executing
 from crosswind.system.orchestrator.worker.registry import Registry
 from crosswind.system.orchestrator.worker.service import TaskService
 from crosswind.system.orchestrator.worker.storage import ObjectStore
@@ -56,6 +57,7 @@ async def _serve(config: Config) -> None:
         agent = Agent(config, registry, _random(config))
         await stack.enter_async_context(_grpc_server(config))
         await stack.enter_async_context(_http_server(config, agent, registry))
+        await stack.enter_async_context(executing(config))
         # The worker serves now, with or without a control plane. The agent logs "Registered" once a leader accepts it.
         log.info("Worker ready")
         await agent.run()

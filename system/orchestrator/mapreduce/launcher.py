@@ -1,0 +1,82 @@
+"""The process that forks a child for each attempt of a worker: `python -m …launcher STORE_URL`.
+
+A new Python process needs more than half a second to load the store's client, and a worker cannot fork, because gRPC
+has threads. So this process loads the client once, and each child inherits it.
+
+Both directions carry lines of JSON. On stdin come {"run": Assignment} and {"discard": Assignment}. On stdout go
+{"result": Result} or {"failure": Failure}, and then {"exit": the child's exit code}. When stdin is closed, the launcher
+kills its child and exits. That is how a worker ends an attempt, and it also happens when the worker dies.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import json
+import multiprocessing
+import os
+import signal
+import sys
+from functools import cache, partial
+from multiprocessing.connection import wait
+from typing import IO
+
+from google.protobuf.json_format import MessageToDict, ParseDict
+
+from crosswind.system.orchestrator.mapreduce.attempt import Attempt, Outcome
+from crosswind.system.orchestrator.mapreduce.bucket import Bucket, S3Bucket
+from crosswind.system.orchestrator.pb import jobs_pb2 as pb
+from crosswind.system.orchestrator.worker.storage.errors import StoreError
+
+
+def serve(endpoint: str, attempt_class: type[Attempt] = Attempt) -> None:
+    """Serve requests until stdin is closed."""
+    # Ctrl-C reaches the whole process group, but it is the worker that decides.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    # What a program prints goes to the worker's stderr, and not between the replies.
+    replies = os.fdopen(os.dup(sys.stdout.fileno()), "w")
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+    # The launcher sends no request to the store, so its children inherit no connection.
+    open_bucket = cache(partial(S3Bucket, endpoint))
+
+    with contextlib.suppress(BrokenPipeError), replies:
+        for line in sys.stdin:
+            [(verb, fields)] = json.loads(line).items()
+            assignment = ParseDict(fields, pb.Assignment())
+            bucket = open_bucket(assignment.bucket)
+            if verb == "run":
+                work = attempt_class(assignment, bucket, partial(_send_outcome, replies)).run
+            else:
+                work = partial(_discard, assignment, bucket)
+
+            gc.freeze()  # Otherwise the child's garbage collector would touch, and so copy, all inherited pages.
+            child = multiprocessing.get_context("fork").Process(target=work)
+            child.start()
+            # The worker sends nothing while a child runs, so stdin is ready only if it was closed.
+            if sys.stdin in wait([sys.stdin, child.sentinel]):  # type: ignore[list-item]
+                child.kill()
+                child.join()
+                return
+            child.join()
+            _send(replies, {"exit": child.exitcode})
+
+
+def _discard(assignment: pb.Assignment, bucket: Bucket) -> None:
+    """Remove what a lost attempt wrote. It may have done so after its job was published and cleaned up."""
+    with contextlib.suppress(StoreError):
+        bucket.remove(info.key for info in bucket.objects(assignment.attempt_prefix))
+
+
+def _send_outcome(replies: IO[str], outcome: Outcome) -> None:
+    kind = "result" if isinstance(outcome, pb.Result) else "failure"
+    _send(replies, {kind: MessageToDict(outcome)})
+
+
+def _send(replies: IO[str], reply: object) -> None:
+    # The first line end closes a reply that a killed child left unfinished.
+    replies.write(f"\n{json.dumps(reply)}\n")
+    replies.flush()
+
+
+if __name__ == "__main__":
+    serve(sys.argv[1])

@@ -1,0 +1,51 @@
+"""The output of a job: one object for each reducer, and a manifest that names them.
+
+Each line of an object is a record, `[key, value]` in JSON. The records of one object are sorted by key.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from crosswind.system.orchestrator.mapreduce.bucket import Bucket
+from crosswind.system.orchestrator.pb import jobs_pb2 as pb
+from crosswind.system.orchestrator.worker.storage.errors import StoreError
+
+
+def manifest(job_id: str, parts: Iterable[pb.Part]) -> bytes:
+    """Return the manifest of a job's output. The same parts give the same bytes, so it is safe to write twice."""
+    objects = [
+        {"key": part.key, "bytes": part.end, "records": part.records, "sha256": part.checksum}
+        for part in parts
+    ]
+    return json.dumps({"job": job_id, "objects": objects}, indent=1).encode()
+
+
+def read_records(bucket: Bucket, parts: Iterable[pb.Part]) -> Iterator[tuple[Any, Any]]:
+    """Yield (key, value) from the parts of a job's output. A key that was a tuple is one again.
+
+    Raises StoreError, at the latest at the end of a part, if that part is not what its reducer wrote.
+    """
+    for part in parts:
+        damaged = StoreError(f"the object {part.key} was changed after the job wrote it; run the job again")
+        digest = hashlib.sha256()
+        pending = b""
+        for chunk in bucket.read(part.key):
+            digest.update(chunk)
+            complete, _, pending = (pending + chunk).rpartition(b"\n")
+            try:
+                # One call for all lines is several times faster than a call for each.
+                pairs = json.loads(b"[" + complete.replace(b"\n", b",") + b"]")
+                records = [(_as_key(key), value) for key, value in pairs]
+            except (ValueError, TypeError):
+                raise damaged from None
+            yield from records
+        if digest.hexdigest() != part.checksum:
+            raise damaged
+
+
+def _as_key(parsed: Any) -> Any:
+    return tuple(map(_as_key, parsed)) if isinstance(parsed, list) else parsed

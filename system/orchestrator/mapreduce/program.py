@@ -1,0 +1,116 @@
+"""A job's program: the functions of one Python file.
+
+map(file, line)         yields pairs (key, value)
+map_lines(file, lines)  in place of `map`: the same for a list of consecutive lines
+combine(key, values)    optional: merges some values of a key before they leave the mapper
+reduce(key, values)     makes the output of a key from an iterator over all its values
+
+`combine` and `reduce` return one value, or yield any number of values. If the file has a dict `ARGUMENTS`, the job's
+arguments replace its entries.
+"""
+
+from __future__ import annotations
+
+import inspect
+import linecache
+import reprlib
+import sys
+import traceback
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from types import ModuleType
+from typing import Any, TypeAlias
+
+from crosswind.system.orchestrator.mapreduce.errors import JobError
+
+Key: TypeAlias = "str | int | tuple[Key, ...]"
+Pairs = Iterable[tuple[Key, Any]]
+Reducer = Callable[[Key, Iterable[Any]], Iterable[Any]]
+
+BUILTIN_DIRECTORY = Path(__file__).with_name("builtin")
+_OUR_DIRECTORY = Path(__file__).parent
+
+_short = reprlib.Repr()
+_short.maxstring = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """A loaded program. Exactly one of `map` and `map_lines` is set. `combine` and `reduce` return iterables."""
+
+    map: Callable[[str, str], Pairs] | None
+    map_lines: Callable[[str, list[str]], Pairs] | None
+    combine: Reducer | None
+    reduce: Reducer
+
+
+def builtin_names() -> list[str]:
+    return sorted(path.stem for path in BUILTIN_DIRECTORY.glob("[a-z]*.py"))
+
+
+def builtin_source(name: str) -> bytes:
+    """Return the source of a built-in program. Raises JobError if there is none of this name."""
+    names = builtin_names()
+    if name not in names:
+        raise JobError(f"there is no built-in job {name!r}; expected one of: {', '.join(names)}")
+    return (BUILTIN_DIRECTORY / f"{name}.py").read_bytes()
+
+
+def load(source: bytes, file_name: str, arguments: Mapping[str, str]) -> Program:
+    """Run a program's source, and return its functions. Raises JobError."""
+    module = ModuleType("crosswind_job")
+    # Dataclasses look their module up by its name, and tracebacks look the source up by the file's name.
+    sys.modules[module.__name__] = module
+    source_lines = source.decode(errors="replace").splitlines(keepends=True)
+    linecache.cache[file_name] = (len(source), None, source_lines, file_name)
+    try:
+        exec(compile(source, file_name, "exec", dont_inherit=True), vars(module))
+    except Exception as error:
+        raise user_error(file_name, error) from None
+
+    names = vars(module)
+    if ("map" in names) == ("map_lines" in names):
+        raise JobError(f"{file_name} must define either map(file, line) or map_lines(file, lines)")
+    if "reduce" not in names:
+        raise JobError(f"{file_name} must define reduce(key, values)")
+    _set_arguments(names.get("ARGUMENTS", {}), arguments, file_name)
+    return Program(
+        map=names.get("map"),
+        map_lines=names.get("map_lines"),
+        combine=_returning_many(names["combine"]) if "combine" in names else None,
+        reduce=_returning_many(names["reduce"]),
+    )
+
+
+def user_error(culprit: str, error: Exception, *, location: str = "", record: str = "") -> JobError:
+    """Return the error for an exception in the user's function or file `culprit`. Our own frames are left out."""
+    report = traceback.TracebackException.from_exception(error)
+    user_frames = [frame for frame in report.stack if Path(frame.filename).parent != _OUR_DIRECTORY]
+    report.stack = traceback.StackSummary.from_list(user_frames)
+    return JobError(
+        f"{culprit} raised {type(error).__name__}: {error}",
+        location=location,
+        record=record,
+        traceback="".join(report.format()).rstrip(),
+    )
+
+
+def shown(value: object) -> str:
+    """Return a record or a key for a message, cut if it is long."""
+    return _short.repr(value)
+
+
+def _set_arguments(defaults: dict[str, str], arguments: Mapping[str, str], file_name: str) -> None:
+    for name in arguments:
+        if name not in defaults:
+            known = ", ".join(defaults) or "none"
+            raise JobError(f"{file_name} has no argument {name!r}; those in its ARGUMENTS are: {known}")
+    defaults.update(arguments)
+
+
+def _returning_many(function: Callable[[Key, Iterable[Any]], Any]) -> Reducer:
+    """Return a function that gives an iterable of values, whether `function` yields values or returns one."""
+    if inspect.isgeneratorfunction(function):
+        return function
+    return lambda key, values: (function(key, values),)

@@ -1,0 +1,151 @@
+"""Sorted runs in a temporary file, and their merge.
+
+A record is a key with some of its values. A run is a sequence of records, sorted by key:
+
+    run    = the length of its blocks (8 bytes), block, block, …
+    block  = length (4 bytes), CRC-32 (4 bytes), a marshalled list of marshalled records
+
+Runs can be joined by putting their bytes one after the other. They use `marshal` because it changes no value, as JSON
+would, and calls no code while it loads, as `pickle` would.
+"""
+
+from __future__ import annotations
+
+import heapq
+import marshal
+import os
+import struct
+import zlib
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from operator import itemgetter
+from typing import IO, Any
+
+from crosswind.system.orchestrator.mapreduce.errors import JobError
+from crosswind.system.orchestrator.mapreduce.program import Key, shown
+from crosswind.system.orchestrator.worker.storage.errors import StoreError
+
+Record = tuple[Key, list[Any]]
+
+# A merge holds one block of each run in memory, so these two bound its memory. Larger values mean fewer reads
+# and fewer passes.
+BLOCK_BYTES = 64 * 1024
+MAX_MERGED_RUNS = 64
+
+_RUN_HEADER = struct.Struct("<Q")
+_BLOCK_HEADER = struct.Struct("<II")
+_DAMAGED = "the output of a map task is damaged in the object store"
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """The bytes of a file from `start` to before `end`."""
+
+    start: int
+    end: int
+
+
+class RunFile:
+    """Runs in a file. They can be read while a new one is appended."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+
+    def append(self, records: Iterable[Record]) -> Span:
+        """Write sorted records as one run. Raises JobError if a value cannot be stored."""
+        start = self._file.seek(0, os.SEEK_END)
+        self._file.write(_RUN_HEADER.pack(0))
+        for block in _blocks(records):
+            self._file.write(_BLOCK_HEADER.pack(len(block), zlib.crc32(block)))
+            self._file.write(block)
+        end = self._file.tell()
+
+        self._file.seek(start)
+        self._file.write(_RUN_HEADER.pack(end - start - _RUN_HEADER.size))
+        self._file.flush()
+        return Span(start, end)
+
+    def copy(self, span: Span, target: IO[bytes]) -> None:
+        for position in range(span.start, span.end, BLOCK_BYTES):
+            target.write(self._read(position, min(BLOCK_BYTES, span.end - position)))
+
+    def runs_in(self, span: Span) -> Iterator[Span]:
+        """Yield the runs that lie one after the other in a part of the file."""
+        start = span.start
+        while start < span.end:
+            (length,) = _RUN_HEADER.unpack(self._read(start, _RUN_HEADER.size))
+            end = start + _RUN_HEADER.size + length
+            if end > span.end:
+                raise StoreError(_DAMAGED)
+            yield Span(start, end)
+            start = end
+
+    def merged(self, runs: list[Span]) -> Iterator[Record]:
+        """Return the records of all runs, sorted by key. The records of one key keep the order of their runs."""
+        while len(runs) > MAX_MERGED_RUNS:
+            starts = range(0, len(runs), MAX_MERGED_RUNS)
+            runs = [self.append(self._merge(runs[start : start + MAX_MERGED_RUNS])) for start in starts]
+        return self._merge(runs)
+
+    def _merge(self, runs: list[Span]) -> Iterator[Record]:
+        try:
+            yield from heapq.merge(*map(self._records, runs), key=itemgetter(0))
+        except TypeError as error:
+            raise unsortable_keys(error) from None
+
+    def _records(self, run: Span) -> Iterator[Record]:
+        position = run.start + _RUN_HEADER.size
+        while position < run.end:
+            length, checksum = _BLOCK_HEADER.unpack(self._read(position, _BLOCK_HEADER.size))
+            position += _BLOCK_HEADER.size
+            if position + length > run.end:
+                raise StoreError(_DAMAGED)
+            block = self._read(position, length)
+            if not block or zlib.crc32(block) != checksum:
+                raise StoreError(_DAMAGED)
+            position += length
+            yield from map(marshal.loads, marshal.loads(block))
+
+    def _read(self, position: int, length: int) -> bytes:
+        data = os.pread(self._file.fileno(), length, position)
+        if len(data) < length:
+            raise StoreError(_DAMAGED)
+        return data
+
+
+def unsortable_keys(error: TypeError) -> JobError:
+    return JobError(f"the keys cannot be sorted: {error}; give all keys of a job the same type")
+
+
+def _blocks(records: Iterable[Record]) -> Iterator[bytes]:
+    block: list[bytes] = []
+    size_bytes = 0
+    for encoded in _encoded(records):
+        block.append(encoded)
+        size_bytes += len(encoded)
+        if size_bytes >= BLOCK_BYTES:
+            yield marshal.dumps(block)
+            block.clear()
+            size_bytes = 0
+    if block:
+        yield marshal.dumps(block)
+
+
+def _encoded(records: Iterable[Record]) -> Iterator[bytes]:
+    """Yield the bytes of each record. One that is larger than a block becomes several records of the same key."""
+    for record in records:
+        key, values = record
+        try:
+            encoded = marshal.dumps(record)
+        except ValueError:
+            raise JobError(
+                f"a value of the key {shown(key)} cannot be stored: {shown(values)}; values may consist of"
+                " None, bool, int, float, str, bytes, tuple, list, set and dict, but not of their subclasses"
+            ) from None
+        if len(encoded) <= BLOCK_BYTES or len(values) == 1:
+            yield encoded
+        else:
+            count = max(len(values) * BLOCK_BYTES // len(encoded) // 2, 1)
+            yield from _encoded(
+                (key, values[start : start + count]) for start in range(0, len(values), count)
+            )
