@@ -5,5 +5,6 @@ in_containers.py  finds the cluster of `make sim-up` or `docker compose up`
 in_processes.py   runs and finds the cluster of `crosswind cluster up`
 finding.py        chooses between those two
 client.py         sends requests to the leader
+jobs/             submits and reads MapReduce jobs
 status.py         asks every node for its state
 """

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.by_hand.finding import find
+from crosswind.harness.by_hand.jobs.client import Jobs
 from crosswind.harness.by_hand.status import ClusterStatus, read_status
 from crosswind.system.orchestrator.attempt import (
     AttemptRefusedError,
@@ -68,6 +69,7 @@ class ClusterClient:
             print(cluster.get("owner").value, cluster.status().leader)
 
     Reads are linearizable. A write takes effect at most once, even if the client must repeat it at a new leader.
+    `jobs` submits and reads MapReduce jobs.
 
     cluster:   "docker", or the directory of `crosswind cluster up`. The default is $CROSSWIND_CLUSTER, or else the
         cluster that runs. Raises ClusterError if there is none
@@ -97,6 +99,8 @@ class ClusterClient:
         self._thread = threading.Thread(target=self._loop.run_forever, name="cluster client", daemon=True)
         self._thread.start()
 
+        self.jobs = Jobs(self.location, timeout_s, self._wait_for, self._unavailable)
+
     def __enter__(self) -> Self:
         return self
 
@@ -109,6 +113,7 @@ class ClusterClient:
             return
         for conversation in self._conversations.values():
             self._wait_for(conversation.close())
+        self._wait_for(self.jobs.close())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
@@ -198,18 +203,20 @@ class ClusterClient:
             else:
                 self._likely_leader = rotation.node
                 return response
+        raise await self._unavailable(is_write and may_have_arrived)
 
+    async def _unavailable(self, may_have_happened: bool) -> ClusterUnavailable:
+        """Return the error for a request that no leader has answered, with the reason."""
         status = await read_status(self.location, self._conversations)
         problem = (
             status.problem
             or f"{status.leader} leads, but did not answer within {self._timeout_s:g} s; try again"
         )
-        may_have_happened = is_write and may_have_arrived
         if may_have_happened:
             problem = f"the write may or may not take effect; {problem}"
         error = ClusterUnavailable(problem)
         error.may_have_happened = may_have_happened
-        raise error
+        return error
 
     def _wait_for(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the client's event loop, and return its result."""

@@ -24,6 +24,18 @@ def manifest(job_id: str, parts: Iterable[pb.Part]) -> bytes:
     return json.dumps({"job": job_id, "objects": objects}, indent=1).encode()
 
 
+def published_parts(bucket: Bucket, job_id: str) -> list[pb.Part] | None:
+    """Return the parts in a job's manifest, or None unless exactly one job with this id was published."""
+    keys = [info.key for info in bucket.objects(f"jobs/{job_id}/") if info.key.endswith("/manifest.json")]
+    if len(keys) != 1:
+        return None
+    try:
+        objects = json.loads(b"".join(bucket.read(keys[0])))["objects"]
+        return [pb.Part(key=entry["key"], checksum=entry["sha256"]) for entry in objects]
+    except (ValueError, TypeError, KeyError):
+        raise StoreError(f"the object {keys[0]} is not a job's manifest; run the job again") from None
+
+
 def read_records(bucket: Bucket, parts: Iterable[pb.Part]) -> Iterator[tuple[Any, Any]]:
     """Yield (key, value) from the parts of a job's output. A key that was a tuple is one again.
 
