@@ -56,7 +56,7 @@ def tuning(plan: Plan, schedule: Sequence[Step] | None = None, *, inside: bool =
     knobs = drawn(plan.seed, sites.control_plane(plan.nodes))
     if any(step.nemesis in OF_DISKS for step in steps):
         knobs = replace(knobs, shell=True)
-    has_workers = _has_worker_faults(plan) or plan.seed % WORKERS_EVERY == 0
+    has_workers = _has_worker_faults(plan) or plan.has_jobs or plan.seed % WORKERS_EVERY == 0
     return Tuning(knobs, workers=has_workers, inside=inside)
 
 
@@ -72,7 +72,8 @@ def cluster_of(plan: Plan, clock: VirtualClock, tuned: Tuning, *, keeps_events: 
         knobs=tuned.knobs,
         keeps_events=keeps_events,
         watch=Watchdog if tuned.inside else None,
-        workers=tuned.workers,
+        workers=tuned.workers or plan.has_jobs,
+        jobs=plan.has_jobs,
         clock=clock,
     )
 

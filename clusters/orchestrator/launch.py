@@ -10,6 +10,7 @@ from pathlib import Path
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator import sites
+from crosswind.system.orchestrator.mutants import resolve
 from crosswind.system.orchestrator.settings import SettingError
 from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
@@ -27,7 +28,10 @@ class ProcessLocation:
     directory: Path
 
 
-def worker_command() -> list[str]:
+def worker_command(mutant: str | None = None) -> list[str]:
+    planted = resolve(mutant) if mutant is not None else None
+    if planted is not None and planted.in_workers:
+        return [sys.executable, "-m", "crosswind.system.orchestrator.mutants.worker", planted.name]
     return [sys.executable, "-m", "crosswind.system.orchestrator.worker"]
 
 

@@ -25,7 +25,10 @@ from crosswind.clusters.orchestrator.launch import ProcessLocation
 from crosswind.clusters.orchestrator.observer import Observed, Observer
 from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.proxies.links import CutKind
+from crosswind.system.orchestrator import job_operations
 from crosswind.system.orchestrator.client import Client, Service
+from crosswind.system.orchestrator.job_operations import JobOperations
+from crosswind.system.orchestrator.jobs.client import JobClient
 from crosswind.system.orchestrator.object_client import ObjectClient
 
 if TYPE_CHECKING:
@@ -42,6 +45,7 @@ class LocalCluster(Observed, Supervised):
     data_dir:       has one subdirectory for each node's data. It is kept after the cluster stops
     mutant:         the planted bug with which the control plane starts (system/orchestrator/mutants)
     store:          whether to also start an object store (the service "minio"). Workers reach it through links
+    jobs:           whether the clients of a run submit jobs, which needs `store`
     disks:          whether the control plane's logs are on disks that can lose power (disks/). Some faults need this
     env:            additional environment variables for every process. If TLS_DIR is set here or in this process,
                     connections are encrypted, and links cannot distinguish messages from other bytes
@@ -70,6 +74,7 @@ class LocalCluster(Observed, Supervised):
         delays_ms: Mapping[Pair, float] | None = None,
         data_dir: Path,
         mutant: str | None = None,
+        jobs: bool = False,
         store: bool = False,
         disks: bool = False,
         env: Mapping[str, str] | None = None,
@@ -92,6 +97,7 @@ class LocalCluster(Observed, Supervised):
         self._delays_ms.update(delays_ms or {})
         self._data_dir = data_dir.absolute()
         self._mutant = mutant
+        self.runs_jobs = jobs
         self._env = dict(env or {})
         self._disks = Disks() if disks else None
         self._tls = launch.client_tls(self._env)
@@ -212,6 +218,17 @@ class LocalCluster(Observed, Supervised):
             tls=self._tls,
         )
 
+    def job_operations(self, site: str, pinned: str | None) -> JobOperations:
+        """Return a client of the workload `jobs` at this site. It reaches the store without a link."""
+        addresses = self.addresses(site)
+        client = JobClient(
+            {pinned: addresses[pinned]} if pinned else addresses,
+            cluster_id=self.cluster_id,
+            tls=self._tls,
+            timeout_s=job_operations.TIMEOUT_S,
+        )
+        return JobOperations(client, object_store.bucket(self._grpc[object_store.NAME]))
+
     def worker_addresses(self, site: str) -> dict[str, str]:
         """Return {worker: "ip:port"} for connections from a site."""
         return self._link_addresses(site, self.workers)
@@ -309,7 +326,7 @@ class LocalCluster(Observed, Supervised):
         return launch.node_command(self._mutant)
 
     def worker_command(self) -> list[str]:
-        return launch.worker_command()
+        return launch.worker_command(self._mutant)
 
     def store_command(self) -> list[str]:
         return object_store.command(

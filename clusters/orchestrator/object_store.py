@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import store_ports
+from crosswind.system.orchestrator.mapreduce.bucket import Credentials, S3Bucket
 from crosswind.system.orchestrator.object_client import BUCKET
 
 if TYPE_CHECKING:
@@ -157,6 +158,12 @@ def worker_environment(address: str) -> dict[str, str]:
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
         "AWS_EC2_METADATA_DISABLED": "true",
     }
+
+
+@cache
+def bucket(address: str) -> S3Bucket:
+    """Return the bucket of the store at "ip:port"."""
+    return S3Bucket(f"http://{address}", BUCKET, Credentials(_USER, _PASSWORD))
 
 
 def serves(address: str) -> bool:

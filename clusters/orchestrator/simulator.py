@@ -20,16 +20,22 @@ from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import observer, sites
 from crosswind.clusters.orchestrator.simulation.draws import Draws
+from crosswind.clusters.orchestrator.simulation.executors import SimExecutor
 from crosswind.clusters.orchestrator.simulation.harms import POLL_S, Harms
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.simulation.network import Network, Pair
 from crosswind.clusters.orchestrator.simulation.node import BOOT_NS, SimNode, ledger_term, terms
 from crosswind.clusters.orchestrator.simulation.shell import ShellNode
+from crosswind.clusters.orchestrator.simulation.store import SimBucket
 from crosswind.clusters.orchestrator.simulation.stub import SimConversation, SimRegistry, SimStub
 from crosswind.clusters.orchestrator.simulation.watching import Watching
 from crosswind.clusters.orchestrator.sites import cloud
+from crosswind.system.orchestrator import job_operations
 from crosswind.system.orchestrator.client import Client, Service
 from crosswind.system.orchestrator.control_plane.wal_format import WalError
+from crosswind.system.orchestrator.job_operations import JobOperations
+from crosswind.system.orchestrator.jobs.client import JobClient
+from crosswind.system.orchestrator.object_client import BUCKET
 from crosswind.system.orchestrator.worker.agent import Agent
 from crosswind.system.orchestrator.worker.config import AddressBook, Config
 
@@ -74,6 +80,7 @@ class SimCluster(Harms):
     knobs:        the cluster's settings; None for the settings of the real clusters
     keeps_events: whether nodes keep event logs, which are needed to check a saved run
     watch:        a factory for the observer of every step (checkers.inside.Watchdog); None for no observer
+    jobs:         whether the workers run jobs, and the clients submit them
 
     trace_hash: the hash of all steps so far. The same seed and schedule give the same hash on every machine.
     """
@@ -100,6 +107,7 @@ class SimCluster(Harms):
         watch: Callable[..., Watching] | None = None,
         clock: VirtualClock | None = None,
         workers: bool = True,
+        jobs: bool = False,
         **_: Any,
     ) -> None:
         super().__init__()
@@ -130,6 +138,9 @@ class SimCluster(Harms):
         self._draws = Draws(seed, "cluster")
         self._stubs: dict[Pair, SimStub] = {}
         self._agents: dict[str, asyncio.Task[None]] = {}
+        self._executors: dict[str, SimExecutor] = {}
+        self.runs_jobs = jobs
+        self.bucket = SimBucket(BUCKET)
         self._worker_started_ns: dict[str, int] = {}
         # The nodes that a fault has stopped. Their exit is expected.
         self._stopped_on_purpose: set[str] = set()
@@ -187,6 +198,8 @@ class SimCluster(Harms):
         for agent in self._agents.values():
             agent.cancel()
         self._agents.clear()
+        for worker in list(self._executors):
+            self._kill_executor(worker)
         for node in self._nodes.values():
             node.close()
 
@@ -341,6 +354,16 @@ class SimCluster(Harms):
             converse=lambda name, _: SimConversation(self._stub(site, name), self._nodes[name]),
         )
 
+    def job_operations(self, site: str, pinned: str | None) -> JobOperations:
+        """Return the real client of the workload `jobs`, with simulated connections from this site."""
+        client = JobClient(
+            {pinned: pinned} if pinned else self.addresses(site),
+            cluster_id=self.cluster_id,
+            timeout_s=job_operations.TIMEOUT_S,
+            converse=lambda node, _: self._conversation(site, node),
+        )
+        return JobOperations(client, self.bucket, is_simulated=True)
+
     def _stub(self, site: str, name: str) -> SimStub:
         if (site, name) not in self._stubs:
             self._stubs[site, name] = SimStub(self.network, site, self._nodes[name])
@@ -433,6 +456,8 @@ class SimCluster(Harms):
                 self._nodes[name].pause()
             else:
                 self._stop_worker(name)
+                if name in self._executors:
+                    self._executors[name].pause()
         self._count_healthy()
         return {name: {"pid": self._pid(name), "state": self._process_state(name)} for name in nodes}
 
@@ -477,6 +502,7 @@ class SimCluster(Harms):
             lost_bytes = self._nodes[name].crash(lose_unsynced=lose_unsynced)
         else:
             self._stop_worker(name)
+            self._kill_executor(name)
         return {"pid": pid, "gone": True, "lost_bytes": lost_bytes, **details}
 
     def _pid(self, name: str) -> int:
@@ -491,7 +517,7 @@ class SimCluster(Harms):
             return "T" if self._nodes[name].paused else "S"
         return "S" if name in self._agents else "T"
 
-    # Workers: the real agent, on the virtual loop.
+    # Workers: the real agent and the real executor, on the virtual loop.
 
     def _start_worker(self, name: str) -> None:
         """Run a worker's agent as a task, with stubs that call the nodes through the simulated network."""
@@ -513,6 +539,20 @@ class SimCluster(Harms):
         registry = SimRegistry({node: self._stub(name, node) for node in self.nodes})
         agent = Agent(config, registry, Random(f"{self.seed}/worker/{name}/{self.starts[name]}"))
         self._agents[name] = self.loop.create_task(agent.run())
+        if name in self._executors:
+            self._executors[name].resume()
+        elif self.runs_jobs:
+            draws = Draws(self.seed, "executor", name, self.starts[name])
+            conversations = {node: self._conversation(name, node) for node in self.nodes}
+            self._executors[name] = SimExecutor(name, self.cluster_id, conversations, self.bucket, draws)
+
+    def _kill_executor(self, name: str) -> None:
+        if name in self._executors:
+            self._executors.pop(name).kill()
+
+    def _conversation(self, site: str, node: str) -> SimConversation:
+        """Return a connection with a stub of its own, so that its calls do not count as a worker's heartbeats."""
+        return SimConversation(SimStub(self.network, site, self._nodes[node]), self._nodes[node])
 
     def _stop_worker(self, name: str) -> None:
         agent = self._agents.pop(name, None)

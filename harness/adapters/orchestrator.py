@@ -9,7 +9,7 @@ import asyncio
 import itertools
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
 from crosswind._polling import until
 from crosswind.checkers.run_facts import RunFacts
@@ -31,7 +31,8 @@ from crosswind.nemesis.nemesis import Facts, Nemesis, Step
 from crosswind.nemesis.schedule import lacking, offers
 from crosswind.system.loading import is_own
 from crosswind.system.orchestrator.client import Service
-from crosswind.system.orchestrator.mutants import MUTANTS, MutantError, resolve
+from crosswind.system.orchestrator.job_operations import JobOperations
+from crosswind.system.orchestrator.mutants import ALL_MUTANTS, MutantError, resolve
 from crosswind.system.orchestrator.operations import Carrier, Operations
 from crosswind.workloads import WORKLOADS
 from crosswind.workloads.workload import Workload
@@ -58,6 +59,15 @@ class Clouds(Cluster, Protocol):
     def client(
         self, site: str, *, client_id: str, pinned: str | None, retry: bool, service: Service
     ) -> Carrier: ...
+
+
+@runtime_checkable
+class CanRunJobs(Protocol):
+    """A cluster for the workload `jobs`. runs_jobs: whether this run has that workload"""
+
+    runs_jobs: bool
+
+    def job_operations(self, site: str, pinned: str | None) -> Client: ...
 
 
 class Orchestrator(System[Clouds]):
@@ -147,6 +157,8 @@ class Orchestrator(System[Clouds]):
             options["attach"] = True
         elif plan.needs_disks:
             options["disks"] = True
+        if plan.has_jobs:
+            options["jobs"] = True
         return CLUSTERS[plan.cluster](
             plan.seed,
             nodes=plan.nodes,
@@ -195,6 +207,8 @@ class _Clients(Clients):
         return nearest_nodes
 
     def make(self, slot: Slot, process: int) -> Client:
+        if isinstance(self._cluster, CanRunJobs) and self._cluster.runs_jobs:
+            return self._cluster.job_operations(slot.site, slot.pinned)
         service: Service = "workers" if slot.role else "control-plane"
         return Operations(
             self._cluster.client(
@@ -285,8 +299,11 @@ def _check_attach(plan: Plan) -> None:
 
 
 def _check_workload(workload: str, cluster: str) -> None:
-    if missing := sorted(WORKLOADS[workload].methods - set(dir(Operations))):
-        alternatives = [name for name, other in WORKLOADS.items() if other.methods <= set(dir(Operations))]
+    if workload == "jobs" and cluster == "docker":
+        raise PlanError("--workload=jobs --cluster=docker: use --cluster=local or --cluster=simulator")
+    methods = {*dir(Operations), *dir(JobOperations)}
+    if missing := sorted(WORKLOADS[workload].methods - methods):
+        alternatives = [name for name, other in WORKLOADS.items() if other.methods <= methods]
         raise PlanError(
             f"--workload={workload}: the orchestrator has no {', '.join(missing)};"
             f" it supports: {', '.join(alternatives)}"
@@ -304,7 +321,12 @@ def _check_mutant(mutant: str, cluster: str) -> None:
     except MutantError as error:
         raise PlanError(f"--mutant={mutant}: {error}") from None
     if planted is None:
-        known("mutant", mutant, MUTANTS)
+        known("mutant", mutant, ALL_MUTANTS)
+    elif planted.in_workers and cluster == "docker":
+        raise PlanError(
+            f"--mutant={mutant} --cluster=docker: workers in containers cannot have a planted bug;"
+            " use --cluster=local or --cluster=simulator"
+        )
     elif planted.only_simulated and cluster != SIMULATOR:
         raise PlanError(
             f"--mutant={mutant} --cluster={cluster}: only simulated nodes can have this bug; add --cluster=simulator"

@@ -22,11 +22,27 @@ from crosswind.harness.errors import ExecutorError, PlanError, known
 from crosswind.harness.planning.plan import SIMULATOR, full_name
 from crosswind.harness.run import RUNS, run_plan
 from crosswind.harness.search.executors import on_dask, processes
-from crosswind.harness.search.sweep import CONCURRENCY, NEMESES, RATE, WORKLOADS, Campaign, Tally, sweep
+from crosswind.harness.search.sweep import (
+    CONCURRENCY,
+    NEMESES,
+    RATE,
+    WORKLOADS,
+    Campaign,
+    Tally,
+    sweep,
+    workloads_for,
+)
 from crosswind.harness.status_line import StatusLine
 from crosswind.nemesis import NEMESES as ALL_NEMESES
 from crosswind.reports.stored.record import RecordError
-from crosswind.system.orchestrator.mutants import MUTANTS, Mutant, MutantError, resolve
+from crosswind.system.orchestrator.mutants import (
+    ALL_MUTANTS,
+    JOB_MUTANTS,
+    MUTANTS,
+    Mutant,
+    MutantError,
+    resolve,
+)
 from crosswind.workloads import WORKLOADS as ALL_WORKLOADS
 
 SHOW_EVERY_S = 1.0
@@ -153,13 +169,13 @@ def _campaign(options: argparse.Namespace) -> Campaign:
     expect_at_least("--jobs", options.jobs, 1)
     expect_at_least("--keep", options.keep, 0)
 
-    mutant = _mutant(options.mutant).name if options.mutant is not None else None
+    mutant = _mutant(options.mutant) if options.mutant is not None else None
     campaign = Campaign(
         first=options.seed,
         seeds=options.seeds,
-        workloads=tuple(options.workload or WORKLOADS),
+        workloads=tuple(options.workload or workloads_for(mutant)),
         nemeses=tuple(options.nemesis.split(",")),
-        mutant=mutant,
+        mutant=mutant.name if mutant is not None else None,
         nodes=options.nodes,
         rate=options.rate,
         concurrency=options.concurrency,
@@ -185,7 +201,7 @@ def _mutant(name: str) -> Mutant:
     except MutantError as error:
         raise PlanError(f"--mutant={name}: {error}") from None
     if mutant is None:
-        known("mutant", name, MUTANTS)
+        known("mutant", name, ALL_MUTANTS)
     assert mutant is not None
     return mutant
 
@@ -271,8 +287,12 @@ def _print_failures(campaign: Campaign, tally: Tally, saved_runs: Sequence[Path]
         print(f"\n{count(unsaved_count, 'more failing seed')} without a run directory (see --keep)")
 
 
+_MUTANTS_OF = {"raft": MUTANTS, "scheduler": JOB_MUTANTS}
+
+
 def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--list", action="store_true", help="list the mutants and stop")
+    parser.add_argument("--of", choices=tuple(_MUTANTS_OF), default="raft", help="whose bugs (default raft)")
     parser.add_argument(
         "--mutant",
         action="append",
@@ -339,9 +359,11 @@ def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run_mutants(options: argparse.Namespace) -> int:
     """Test the mutants. Return exit code 0 if all were detected, and 1 otherwise. Raises PlanError, OptionError."""
-    mutants = [_mutant(name) for name in options.mutant] if options.mutant else list(MUTANTS.values())
+    mutants = list(_MUTANTS_OF[options.of].values())
+    if options.mutant:
+        mutants = [_mutant(name) for name in options.mutant]
     if options.list:
-        width = max(map(len, MUTANTS))
+        width = max(len(mutant.name) for mutant in mutants)
         for mutant in mutants:
             print(f"{mutant.name:<{width}}  {mutant.id}  {mutant.summary}")
         return 0

@@ -478,7 +478,12 @@ class Plan:
     @property
     def needs_store(self) -> bool:
         """Return whether the cluster must run an object store."""
-        return "minio" in self.needs
+        return "minio" in self.needs or (self.has_jobs and self.cluster != SIMULATOR)
+
+    @property
+    def has_jobs(self) -> bool:
+        """Return whether the run submits jobs to the orchestrator."""
+        return "jobs" in self.workloads and self.system == ORCHESTRATOR
 
     @property
     def needs_disks(self) -> bool:

@@ -11,7 +11,7 @@ from crosswind.checkers.verdict import Validity
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import RUNS, Result, run_plan
 from crosswind.reports.terminal.text import table_of
-from crosswind.system.orchestrator.mutants import MUTANTS, Mutant
+from crosswind.system.orchestrator.mutants import ALL_MUTANTS, Mutant
 
 
 @dataclass
@@ -30,7 +30,7 @@ def campaigns(names: Sequence[str], count: int, seeds: int, first_seed: int) -> 
 
     Return whether every bug was found in at least 90% of its campaigns.
     """
-    tallies = [_run_campaigns(MUTANTS[name], count, seeds, first_seed) for name in names]
+    tallies = [_run_campaigns(ALL_MUTANTS[name], count, seeds, first_seed) for name in names]
     print(_table(tallies, seeds))
     return all(len(tally.seeds) >= 0.9 * tally.campaigns for tally in tallies)
 

@@ -11,10 +11,10 @@ from datetime import UTC, datetime
 from typing import Any
 
 from crosswind.harness.search.executors import pool, processes
-from crosswind.harness.search.sweep import Campaign, sweep
+from crosswind.harness.search.sweep import Campaign, sweep, workloads_for
 from crosswind.reports.stored.host import host_facts
 from crosswind.reports.terminal.text import table_of
-from crosswind.system.orchestrator.mutants import Mutant
+from crosswind.system.orchestrator.mutants import Mutant, resolve
 
 # The distance between the first seeds of two searches.
 APART = 100_000
@@ -118,8 +118,9 @@ def _search(mutant: str, first_seed: int, limit_s: float, inside: bool) -> BugSe
     """Run seed after seed until the bug is found or the CPU time is over."""
     seeds = 0
     cpu_s = 0.0
+    workloads = workloads_for(resolve(mutant))
     while cpu_s < limit_s:
-        campaign = Campaign(first_seed + seeds, _SEEDS_PER_SWEEP, mutant=mutant, inside=inside)
+        campaign = Campaign(first_seed + seeds, _SEEDS_PER_SWEEP, workloads, mutant=mutant, inside=inside)
         with processes(1) as (executor, at_a_time):
             tally = sweep(campaign, executor, at_a_time)
         seeds += tally.probes
@@ -173,7 +174,7 @@ def _clients(mutant_score: Score) -> str:
 
 _HEAD = """# Track record
 
-How soon the simulator finds bugs that real implementations of Raft have had. Each is planted by replacing
+How soon the simulator finds bugs that real systems have had. Each is planted by replacing
 one method (`system/orchestrator/mutants/`). Seeds and CPU seconds until the first violation are medians of
 {searches} searches with all checks; "clients alone": of {client_searches} that judge only what clients saw.
 

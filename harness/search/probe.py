@@ -10,11 +10,12 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from crosswind.checkers.history import NEMESIS, History
+from crosswind.checkers.jobs.verdict import jobs
 from crosswind.checkers.linearizability import linearizability
 from crosswind.checkers.raft.invariants import NAME as INVARIANTS
 from crosswind.checkers.raft.watchdog import Watchdog
 from crosswind.checkers.runs.calm import still_harmed
-from crosswind.checkers.verdict import Validity
+from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.machine.loop import HaltedError, RestlessError, StandstillError, StormError
 from crosswind.clusters.orchestrator.simulation.knobs import Tuning
@@ -160,13 +161,13 @@ def _abandon(trial: Trial, clock: VirtualClock) -> None:
 
 
 def _client_findings(trial: Trial) -> list[SimulatedViolation]:
-    """Return the violations that clients could see: a failure to recover, or a history that is not linearizable.
+    """Return the violations that clients could see: a failure to recover, or a history that its checker rejects.
 
-    If a fault could not be healed, no recovery is expected. Linearizability is checked even then.
+    If a fault could not be healed, no recovery is expected. The history is checked even then.
     """
     history = History(ops=trial.recorder.ops, facts=trial.facts)
     findings = [] if still_harmed(history) else _recovery_findings(trial)
-    verdict = linearizability(history)
+    verdict = _judge_clients(trial)
     findings += (
         SimulatedViolation(verdict.checker, anomaly.kind, anomaly.message, anomaly.time_ns)
         for anomaly in verdict.anomalies
@@ -174,6 +175,11 @@ def _client_findings(trial: Trial) -> list[SimulatedViolation]:
     if verdict.valid is Validity.UNKNOWN:
         findings.append(SimulatedViolation(verdict.checker, "undecided", verdict.summary))
     return findings
+
+
+def _judge_clients(trial: Trial) -> Verdict:
+    checker = jobs if trial.plan.has_jobs else linearizability
+    return checker(History(ops=trial.recorder.ops, facts=trial.facts))
 
 
 def _recovery_findings(trial: Trial) -> list[SimulatedViolation]:
@@ -241,6 +247,10 @@ def _why_vacuous(trial: Trial) -> str:
         return unhealed_faults[0]
     if trial.recorder.counts["ok"] < LEAST_OPERATIONS:
         return f"only {trial.recorder.counts['ok']} operations were acknowledged"
+    if trial.plan.has_jobs:
+        verdict = _judge_clients(trial)
+        if verdict.valid is Validity.VACUOUS:
+            return "no job succeeded, or no fault met a running task"
     if not trial.schedule:
         return "" if trial.plan.nemeses == ("none",) else "no fault was drawn"
     effects = (

@@ -16,6 +16,7 @@ from typing import Any
 from crosswind.harness.planning.plan import SIMULATOR, Plan
 from crosswind.harness.search.loop import drive
 from crosswind.harness.search.probe import OutOfTimeError, Probe, probe
+from crosswind.system.orchestrator.mutants import Mutant
 
 WORKLOADS = ("append", "register")
 NEMESES = ("swarm",)
@@ -65,6 +66,13 @@ class Campaign:
             nodes=self.nodes or drawn_nodes,
             mutant=self.mutant,
         )
+
+
+def workloads_for(mutant: Mutant | None) -> tuple[str, ...]:
+    """Return the workloads that can show a planted bug, or the usual ones if there is none."""
+    if mutant is None or mutant.workload in WORKLOADS:
+        return WORKLOADS
+    return (mutant.workload,)
 
 
 @dataclass

@@ -17,11 +17,13 @@ from crosswind.clusters.orchestrator.simulation.draws import Draws
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.simulation.network import Network
 from crosswind.clusters.orchestrator.simulation.watching import Watching
+from crosswind.system.orchestrator.control_plane.job_requests import JobRequests
 from crosswind.system.orchestrator.control_plane.registry import Registry
 from crosswind.system.orchestrator.control_plane.replica import Outcome, ReadOutcome, Replica
 from crosswind.system.orchestrator.control_plane.requests import Proposal, Reading, Refusal, Requests
 from crosswind.system.orchestrator.control_plane.silence import ReplicatedRegistry
 from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
+from crosswind.system.orchestrator.jobs.dispatcher import JobSettings
 from crosswind.system.orchestrator.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -39,6 +41,8 @@ if TYPE_CHECKING:
 HEARTBEAT_NS = 150 * MS
 # Sooner than in a real cluster, since a run is short.
 OFFLINE_AFTER_S = 7.5
+JOB_LEASE_S = 1.5
+JOB_STRAGGLER_S = 0.5
 MESSAGE_BYTES = 60
 ENTRY_BYTES = 120
 KINDS = {
@@ -220,7 +224,22 @@ class SimNode:
         registry_class = ReplicatedRegistry if self._knobs.shares_silence else Registry
         self.registry = registry_class(replica, OFFLINE_AFTER_S, lambda: self.local_ns() / 1e9)
         world = self.world
-        return Requests(world.cluster_id, self.name, self.boot, self._peers, replica, self.registry)
+        # Ticks come faster than in a real cluster, but jobs must still be remembered for an hour.
+        retention_ticks = 3_600_000 // self._knobs.tick_ms
+        settings = JobSettings(
+            lease_s=JOB_LEASE_S, straggler_s=JOB_STRAGGLER_S, retention_ticks=retention_ticks
+        )
+        return JobRequests(
+            world.cluster_id,
+            self.name,
+            self.boot,
+            self._peers,
+            replica,
+            self.registry,
+            settings,
+            now_s=lambda: self.local_ns() / 1e9,
+            wall_s=self.loop.time,
+        )
 
     def crash(self, *, lose_unsynced: bool) -> int:
         """Kill the process, or with `lose_unsynced` the whole machine. Return how many bytes are lost."""

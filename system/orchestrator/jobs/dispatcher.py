@@ -83,7 +83,7 @@ class Dispatcher:
 
         expired = []
         renewed_s = {}
-        for attempt_id in _running_attempts(scheduler):
+        for attempt_id in running_attempts(scheduler):
             key = _key(attempt_id)
             renewed_s[key] = self._renewed_s.get(key, now_s)
             if now_s - renewed_s[key] >= lease_s:
@@ -162,7 +162,7 @@ def _must_wait(task: pb.Task, worker: Worker, now_ms: int) -> bool:
     return 0 <= now_ms - last.ended_ms < pause_ms
 
 
-def _running_attempts(scheduler: Scheduler) -> Iterator[pb.AttemptId]:
+def running_attempts(scheduler: Scheduler) -> Iterator[pb.AttemptId]:
     for job in scheduler.active.values():
         for task in records.tasks_of(job, records.current_phase(job)):
             for attempt in records.attempts_in(task, pb.ATTEMPT_RUNNING):

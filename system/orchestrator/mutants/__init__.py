@@ -14,15 +14,29 @@ from crosswind.system.orchestrator.mutants.commits import COMMITS
 from crosswind.system.orchestrator.mutants.disks import DISKS
 from crosswind.system.orchestrator.mutants.elections import ELECTIONS
 from crosswind.system.orchestrator.mutants.from_file import MutantError, load
+from crosswind.system.orchestrator.mutants.jobs import JOBS
 from crosswind.system.orchestrator.mutants.mutant import Mutant, Place, replaced
 from crosswind.system.orchestrator.mutants.reads import READS
 from crosswind.system.orchestrator.mutants.snapshots import SNAPSHOTS
 
-__all__ = ["MUTANTS", "Mutant", "MutantError", "Place", "plant", "planted", "resolve"]
+__all__ = [
+    "ALL_MUTANTS",
+    "JOB_MUTANTS",
+    "MUTANTS",
+    "Mutant",
+    "MutantError",
+    "Place",
+    "plant",
+    "planted",
+    "resolve",
+]
 
-_ALL: tuple[Mutant, ...] = (*ELECTIONS, *COMMITS, *READS, *CLIENTS, *DISKS, *SNAPSHOTS)
-MUTANTS: dict[str, Mutant] = {mutant.name: mutant for mutant in _ALL}
-_BY_ID = {mutant.id.lower(): mutant for mutant in _ALL}
+_OF_RAFT: tuple[Mutant, ...] = (*ELECTIONS, *COMMITS, *READS, *CLIENTS, *DISKS, *SNAPSHOTS)
+# The bugs of Raft and its clients, those of the job scheduler, and both.
+MUTANTS: dict[str, Mutant] = {mutant.name: mutant for mutant in _OF_RAFT}
+JOB_MUTANTS: dict[str, Mutant] = {mutant.name: mutant for mutant in JOBS}
+ALL_MUTANTS = MUTANTS | JOB_MUTANTS
+_BY_ID = {mutant.id.lower(): mutant for mutant in ALL_MUTANTS.values()}
 
 
 def resolve(name: str) -> Mutant | None:
@@ -31,7 +45,7 @@ def resolve(name: str) -> Mutant | None:
     """
     if ".py:" in name:
         return load(name)
-    return MUTANTS.get(name) or _BY_ID.get(name.lower())
+    return ALL_MUTANTS.get(name) or _BY_ID.get(name.lower())
 
 
 def plant(name: str) -> None:
@@ -56,4 +70,4 @@ def _with_companions(name: str) -> list[Mutant]:
     mutant = resolve(name)
     if mutant is None:
         raise MutantError(f"no such mutant: {name}")
-    return [mutant, *(MUTANTS[other] for other in mutant.besides)]
+    return [mutant, *(ALL_MUTANTS[other] for other in mutant.besides)]

@@ -34,7 +34,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A planted bug: one small change to a correct Raft. Each of these bugs has occurred in a real implementation.
+    """A planted bug: one small change to a correct system. Each of these bugs has occurred in a real implementation.
 
     id:         its short name, such as E01
     name:       its name on the command line
@@ -49,6 +49,7 @@ class Mutant:
     workload, nemeses: the settings of a run on real processes that should reveal the bug. If `nemeses` is empty, no
         such run is tried
     caught_by:  the checkers that may correctly report the bug in that run
+    in_workers: whether the method runs in the workers' child processes, and not in the nodes
     """
 
     id: str
@@ -64,6 +65,7 @@ class Mutant:
     workload: str = "append"
     nemeses: tuple[str, ...] = ()
     caught_by: tuple[str, ...] = ()
+    in_workers: bool = False
 
 
 @contextlib.contextmanager

@@ -1,0 +1,187 @@
+"""The part of a simulated worker that runs jobs: the real executor and the real attempts, without processes.
+
+An attempt is blocking code, so it cannot wait on the virtual clock. It runs in one instant, in which it does all its
+reads. Its uploads, removals and report are only noted. They then happen one by one, as events, so a kill or a pause
+can come between any two of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from typing import IO, Any
+
+from crosswind.clusters.orchestrator.simulation.draws import Draws
+from crosswind.clusters.orchestrator.simulation.store import SimBucket
+from crosswind.clusters.orchestrator.simulation.stub import SimConversation
+from crosswind.system.orchestrator.jobs.client import WorkClient
+from crosswind.system.orchestrator.mapreduce.attempt import Attempt, Outcome
+from crosswind.system.orchestrator.mapreduce.bucket import ObjectInfo
+from crosswind.system.orchestrator.pb import jobs_pb2 as pb
+from crosswind.system.orchestrator.worker.children import Children
+from crosswind.system.orchestrator.worker.executor import Executor
+
+# The ranges of milliseconds that an attempt computes, and that one request to the store takes.
+COMPUTE_MS = (20, 300)
+STORE_MS = (5, 150)
+# One in so many attempts is a straggler, and takes this long.
+STRAGGLER_EVERY = 25
+STRAGGLER_MS = (1000, 4000)
+# One in so many uploads ends with an error. Half of these have stored their object all the same.
+FAILED_UPLOAD_EVERY = 40
+
+
+class SimExecutor:
+    """One run of a worker's executor, from the worker's start to its end.
+
+    conversations: {node: the worker's connection to it}
+    """
+
+    def __init__(
+        self,
+        worker: str,
+        cluster_id: str,
+        conversations: Mapping[str, SimConversation],
+        bucket: SimBucket,
+        draws: Draws,
+    ) -> None:
+        self._awake = asyncio.Event()
+        self._awake.set()
+        pausable: dict[str, Any] = {
+            node: _PausableConversation(conversation, self._awake)
+            for node, conversation in conversations.items()
+        }
+        addresses = {node: node for node in conversations}
+        leader = WorkClient(addresses, cluster_id=cluster_id, converse=lambda node, _: pausable[node])
+        self._children = _SimChildren(bucket, draws, self._awake)
+        self._task = asyncio.create_task(Executor(worker, leader, self._children, accepts_code=False).run())
+
+    def pause(self) -> None:
+        """Hold back all that the worker does. It keeps its attempt, and goes on with it after `resume`."""
+        self._awake.clear()
+
+    def resume(self) -> None:
+        self._awake.set()
+
+    def kill(self) -> None:
+        self._task.cancel()
+        self._children.end_child()
+
+
+class _PausableConversation:
+    def __init__(self, conversation: SimConversation, awake: asyncio.Event) -> None:
+        self._conversation = conversation
+        self._awake = awake
+
+    async def ask(self, method: str, message: Any, timeout_s: float) -> Any:
+        await self._awake.wait()
+        response = await self._conversation.ask(method, message, timeout_s)
+        await self._awake.wait()
+        return response
+
+
+class _SimChildren(Children):
+    """Runs each attempt as a task of the virtual loop."""
+
+    def __init__(self, bucket: SimBucket, draws: Draws, awake: asyncio.Event) -> None:
+        self._bucket = bucket
+        self._draws = draws
+        self._awake = awake
+        self._child: asyncio.Task[None] | None = None
+
+    async def run(self, assignment: pb.Assignment) -> Outcome:
+        self.end_child()
+        outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._child = asyncio.create_task(self._attempt(assignment, outcome))
+        self._child.add_done_callback(_end_run_on_error)
+        return await asyncio.shield(outcome)
+
+    async def discard(self, assignment: pb.Assignment) -> None:
+        await self._take(STORE_MS)
+        self._bucket.remove(info.key for info in self._bucket.objects(assignment.attempt_prefix))
+
+    async def wait(self) -> None:
+        if self._child is not None:
+            await asyncio.wait([self._child])
+
+    async def kill(self) -> None:
+        self.end_child()
+
+    async def close(self) -> None:
+        self.end_child()
+
+    def end_child(self) -> None:
+        if self._child is not None:
+            self._child.cancel()
+            self._child = None
+
+    async def _attempt(self, assignment: pb.Assignment, outcome: asyncio.Future[Outcome]) -> None:
+        is_straggler = self._draws.below(STRAGGLER_EVERY) == 0
+        await self._take(STRAGGLER_MS if is_straggler else COMPUTE_MS)
+        notes = _Notes(self._bucket)
+        Attempt(_without_delays(assignment), notes, notes.report).run()
+
+        for step in notes.steps:
+            if isinstance(step, pb.Result):
+                step.ClearField("seconds")  # it is real time, which differs from run to run
+            if isinstance(step, pb.Result | pb.Failure):
+                outcome.set_result(step)
+            elif not await self._change_store(step):
+                if not outcome.done():
+                    outcome.set_result(pb.Failure(message="the object store did not answer in time"))
+                return
+
+    async def _change_store(self, change: Callable[[], None]) -> bool:
+        """Let a request to the store take its time. Return whether the store has confirmed it."""
+        await self._take(STORE_MS)
+        is_confirmed = self._draws.below(FAILED_UPLOAD_EVERY) != 0
+        if is_confirmed or self._draws.below(2):
+            change()
+        return is_confirmed
+
+    async def _take(self, range_ms: tuple[int, int]) -> None:
+        await asyncio.sleep(self._draws.between(*range_ms) / 1000)
+        await self._awake.wait()
+
+
+class _Notes:
+    """A bucket that passes reads on. It notes its changes and the attempt's report, in order."""
+
+    def __init__(self, bucket: SimBucket) -> None:
+        self._bucket = bucket
+        self.steps: list[Callable[[], None] | Outcome] = []
+
+    def read(self, key: str, start: int = 0, end: int | None = None, *, etag: str = "") -> Iterator[bytes]:
+        return self._bucket.read(key, start, end, etag=etag)
+
+    def objects(self, prefix: str) -> list[ObjectInfo]:
+        return self._bucket.objects(prefix)
+
+    def write(self, key: str, content: IO[bytes]) -> None:
+        self.steps.append(partial(self._bucket.write, key, io.BytesIO(content.read())))
+
+    def remove(self, keys: Iterable[str]) -> None:
+        self.steps.append(partial(self._bucket.remove, list(keys)))
+
+    def report(self, outcome: Outcome) -> None:
+        self.steps.append(outcome)
+
+
+def _without_delays(assignment: pb.Assignment) -> pb.Assignment:
+    """Return the assignment without the arguments that make the built-in job `records` sleep in real time."""
+    arguments = json.loads(assignment.program.arguments or "{}")
+    arguments.pop("map_delay_s", None)
+    arguments.pop("reduce_delay_s", None)
+    changed = pb.Assignment()
+    changed.CopyFrom(assignment)
+    changed.program.arguments = json.dumps(arguments)
+    return changed
+
+
+def _end_run_on_error(child: asyncio.Task[None]) -> None:
+    """Raise a child's exception in the loop. Otherwise its attempt would only seem to take forever."""
+    if not child.cancelled():
+        child.result()
