@@ -43,6 +43,8 @@ HEARTBEAT_NS = 150 * MS
 OFFLINE_AFTER_S = 7.5
 JOB_LEASE_S = 1.5
 JOB_STRAGGLER_S = 0.5
+# Later than in a real cluster, since these requests would be most of a run's events.
+JOB_POLL_S = 0.2
 MESSAGE_BYTES = 60
 ENTRY_BYTES = 120
 KINDS = {
@@ -227,7 +229,10 @@ class SimNode:
         # Ticks come faster than in a real cluster, but jobs must still be remembered for an hour.
         retention_ticks = 3_600_000 // self._knobs.tick_ms
         settings = JobSettings(
-            lease_s=JOB_LEASE_S, straggler_s=JOB_STRAGGLER_S, retention_ticks=retention_ticks
+            lease_s=JOB_LEASE_S,
+            straggler_s=JOB_STRAGGLER_S,
+            poll_s=JOB_POLL_S,
+            retention_ticks=retention_ticks,
         )
         return JobRequests(
             world.cluster_id,

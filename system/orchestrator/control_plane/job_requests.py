@@ -28,8 +28,7 @@ from crosswind.system.orchestrator.jobs.scheduler import Rejection
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 from crosswind.system.orchestrator.raft.log import EntryKind
 
-# How soon a worker without a task asks again. The first delays each phase, and the second only a job's start.
-BUSY_POLL_S = 0.05
+# How soon a worker asks again while there is no job. It delays only a job's start.
 IDLE_POLL_S = 0.25
 # A worker may miss all but one of these reports.
 REPORTS_PER_LEASE = 5
@@ -54,6 +53,7 @@ REJECTIONS = {
         f" {limits.MAX_JOBS} jobs with {limits.MAX_TASKS} tasks in all; wait, or cancel a job",
     ),
 }
+STILL_PENDING = Refusal(grpc.StatusCode.UNAVAILABLE, "an equal request is still being committed; ask again")
 NEEDS_TLS = (
     "this cluster has no TLS, so it cannot tell who sends it code, and runs only built-in jobs;"
     " start it with TLS_DIR to submit a Python file"
@@ -83,7 +83,10 @@ class JobRequests(Requests):
         self._now_s = now_s
         self._wall_s = wall_s
         self._dispatcher = Dispatcher(settings)
-        self._dispatcher_term = 0
+        # {(type, content) of a request: the lowest index that its entry can have}
+        self._pending: dict[tuple[type, bytes], int] = {}
+        # The term to which `_dispatcher` and `_pending` belong.
+        self._term = 0
         replica.proposers.append(self.expire_command)
 
     def begin(self, request: Any) -> Any:
@@ -92,14 +95,30 @@ class JobRequests(Requests):
         problem = self._problem(request) or self._job_problem(request)
         if problem is not None:
             return Refusal(grpc.StatusCode.INVALID_ARGUMENT, problem)
-        if isinstance(request, _WORKER_REQUESTS):
-            return self._begin_for_worker(request)
-        return self._begin_for_client(request)
+        is_from_worker = isinstance(request, _WORKER_REQUESTS)
+        step = self._begin_for_worker(request) if is_from_worker else self._begin_for_client(request)
+        if isinstance(step, Proposal) and self._replica.is_current and not self._admit(request):
+            return STILL_PENDING
+        return step
+
+    def _admit(self, request: Any) -> bool:
+        """Note that a request enters the log, and return True. Return False if an equal one is not applied yet.
+
+        Callers send a request again when it times out. If each copy became an entry, a slow log would get ever slower.
+        """
+        self._forget_earlier_terms()
+        applied_index = self._replica.applied_index
+        self._pending = {key: index for key, index in self._pending.items() if index > applied_index}
+        key = type(request), request.SerializeToString(deterministic=True)
+        if key in self._pending:
+            return False
+        self._pending[key] = self._replica.node.log.last_index + 1
+        return True
 
     def _begin_for_client(self, request: Any) -> Any:
         match request:
             case pb.SubmitJobRequest():
-                return self.submit(request.spec)
+                return self._submit(request.spec)
             case pb.GetJobRequest():
                 return self.get(request)
             case pb.ListJobsRequest():
@@ -117,8 +136,7 @@ class JobRequests(Requests):
         failure = limits.shortened(request.failure)
         return self._propose(fail=pb.Command.Fail(attempt=request.attempt, failure=failure))
 
-    def submit(self, spec: pb.JobSpec) -> Proposal:
-        """Propose a job. Its submitter gets an answer only when the entry is committed."""
+    def _submit(self, spec: pb.JobSpec) -> Proposal:
         settings = self._settings
         submit = pb.Command.Submit(
             spec=spec, store_cloud=settings.store_cloud, retention_ticks=settings.retention_ticks
@@ -167,7 +185,9 @@ class JobRequests(Requests):
         dispatcher.hear(worker, self._now_s())
         candidates = dispatcher.candidates(machine.scheduler, worker, self._now_s(), self._now_ms())
         if not candidates:
-            return pb.TakeTaskResponse(retry_after_s=BUSY_POLL_S if machine.scheduler.active else IDLE_POLL_S)
+            return pb.TakeTaskResponse(
+                retry_after_s=self._settings.poll_s if machine.scheduler.active else IDLE_POLL_S
+            )
         return self._propose(
             assign=pb.Command.Assign(candidates=candidates, worker_id=worker.id, cloud=worker.cloud)
         )
@@ -203,17 +223,21 @@ class JobRequests(Requests):
         if not isinstance(request, pb.TakeTaskRequest):
             return answer
         if answer is None:  # other workers have taken all candidates
-            return pb.TakeTaskResponse(retry_after_s=BUSY_POLL_S)
+            return pb.TakeTaskResponse(retry_after_s=self._settings.poll_s)
         response = pb.TakeTaskResponse(assignment=answer)
         response.assignment.report_interval_s = self._settings.lease_s / REPORTS_PER_LEASE
         return response
 
     def _current_dispatcher(self) -> Dispatcher:
-        term = self._replica.node.current_term
-        if term != self._dispatcher_term:
-            self._dispatcher = Dispatcher(self._settings)
-            self._dispatcher_term = term
+        self._forget_earlier_terms()
         return self._dispatcher
+
+    def _forget_earlier_terms(self) -> None:
+        term = self._replica.node.current_term
+        if term != self._term:
+            self._term = term
+            self._dispatcher = Dispatcher(self._settings)
+            self._pending = {}
 
     def _propose(self, **kind: Any) -> Proposal:
         command = MessageToDict(pb.Command(at_ms=self._now_ms(), **kind), preserving_proto_field_name=True)

@@ -39,6 +39,7 @@ class JobSettings:
     store_cloud:     the cloud of the object store
     lease_s:         an attempt is lost if its worker has not reported on it for this long
     straggler_s:     no attempt that is younger counts as a straggler
+    poll_s:          how soon a worker without a task asks again while a job runs. It delays each phase
     retention_ticks: how long a job is remembered after its end. A tick is about a minute
     accepts_code:    whether jobs may bring a program. That needs TLS, or anybody could run code on the workers
     """
@@ -47,6 +48,7 @@ class JobSettings:
     store_cloud: str = "aws"
     lease_s: float = 5.0
     straggler_s: float = 5.0
+    poll_s: float = 0.05
     retention_ticks: int = 60
     accepts_code: bool = False
 
