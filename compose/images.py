@@ -20,7 +20,7 @@ DEFAULT_BASE = "debian:bookworm-slim"
 DEFAULT_STORE = "quay.io/minio/minio:RELEASE.2025-09-07T16-13-09Z"
 PULL_TIMEOUT_S = 300
 SOURCES_LABEL = "crosswind.sources"
-SOURCES = (".py", ".sh")
+SOURCES = (".py", ".sh", ".html")
 
 
 def build() -> None:

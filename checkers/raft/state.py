@@ -91,6 +91,7 @@ class State:
         self._registers: dict[str, str] = {}
         self._workers: dict[str, dict[str, str]] = {}
         self._silent_ms: dict[str, int] = {}
+        self._seen_ms: dict[str, int] = {}
         self._sessions: dict[str, _Session] = {}
         # {(client, sequence number): the answer to the command}
         self._answers: dict[tuple[str, int], dict[str, Any]] = {}
@@ -114,6 +115,7 @@ class State:
                 self._workers[request["worker"]] = {"address": request["address"], "cloud": request["cloud"]}
             elif request["op"] == "worker_silence":
                 self._silent_ms = {**request["silent_ms"]}
+                self._seen_ms |= request.get("seen_ms", {})
             elif request["op"] == "job":
                 self.has_jobs = True
             else:
@@ -164,6 +166,7 @@ class State:
         yield from (("register", *item) for item in self._registers.items())
         yield from (("worker", *item) for item in self._workers.items())
         yield from (("silence", *item) for item in self._silent_ms.items())
+        yield from (("seen", *item) for item in self._seen_ms.items())
         for client, session in self._sessions.items():
             yield (
                 "session",

@@ -295,6 +295,7 @@ class LocalCluster(Observed, Supervised):
             )
         else:
             env = launch.node_environment(name, self.cluster_id, self._seed, self._location(name))
+            env["PUBLIC_URLS"] = ",".join(f"{node}=http://{self._http[node]}" for node in self.nodes)
             command = self.node_command()
             if self._disks:
                 # The write-ahead log goes on the simulated disk. The event log stays outside, where no fault hits it.

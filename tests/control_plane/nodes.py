@@ -121,6 +121,7 @@ class Nodes:
             "PEERS": ",".join(peers),
             "LISTEN_ADDR": self.grpc[name],
             "HTTP_ADDR": self.http[name],
+            "PUBLIC_URLS": ",".join(f"{node}=http://{address}" for node, address in self.http.items()),
             "DATA_DIR": str(self.data(name)),
             **self._extra,
         }

@@ -8,6 +8,7 @@ import re
 import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from datetime import datetime, timedelta
 from itertools import count
 from typing import Any
 
@@ -352,7 +353,32 @@ def test_workers_come_and_go(three: Nodes) -> None:
 
     asyncio.run(body())
     code, answer = three.get(other, "/cluster-state")
-    assert (code, json.loads(answer)) == (421, {"leader": leader, "address": three.grpc[leader]})
+    assert code == 421
+    leader_url = f"http://{three.http[leader]}/cluster-state"
+    assert json.loads(answer) == {"leader": leader, "address": three.grpc[leader], "url": leader_url}
+
+
+@pytest.mark.slow
+def test_a_new_leader_knows_when_an_offline_worker_was_last_seen(three: Nodes) -> None:
+    async def register(leader: str) -> None:
+        async with stubs(three, leader) as stub:
+            request = worker_pb2.RegisterWorkerRequest(cluster_id=CLUSTER, worker_id="gone")
+            await stub["workers"].RegisterWorker(request, timeout=5)
+
+    def worker_at(name: str) -> dict[str, Any]:
+        return workers_at(three, name).get("gone", {})
+
+    old_leader = three.leader()
+    asyncio.run(register(old_leader))
+    wait_for(lambda: worker_at(old_leader).get("status") == "offline", "offline without heartbeats")
+    seen_before = datetime.fromisoformat(worker_at(old_leader)["last_seen"])
+
+    three.kill(old_leader)
+    worker = wait_for(lambda: worker_at(three.leader()), "the new leader's list")
+    three.start(old_leader)
+    wait_for(lambda: accepts(three.grpc[old_leader]), "the old leader")
+    # The silence has stopped at its limit, so a time that was derived from it would be off by the whole election.
+    assert abs(datetime.fromisoformat(worker["last_seen"]) - seen_before) < timedelta(seconds=0.3)
 
 
 @pytest.mark.slow

@@ -6,7 +6,8 @@
 | CLUSTER_ID | the cluster's name, the same on every node; others' requests are refused | required |
 | PEERS | the other voters as dialled from here: "id=host:port,id=host:port" | none: a cluster of one |
 | LISTEN_ADDR | host:port of its gRPC services | required |
-| HTTP_ADDR | host:port of /health, /cluster-state and /metrics | required |
+| HTTP_ADDR | host:port of its page and its other HTTP routes | required |
+| PUBLIC_URLS | each node's HTTP server as a user reaches it: "id=http://host:port,…" | none |
 | DATA_DIR | the directory that keeps its log | required |
 | EVENT_DIR | the directory for its event log | DATA_DIR |
 | RAFT_HEARTBEAT_MS | milliseconds between heartbeats | 150 |
@@ -62,6 +63,7 @@ class Config:
     tls: Tls | None = None
     log_level: str = "INFO"
     jobs: JobSettings = field(default_factory=JobSettings)
+    public_urls: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -89,6 +91,7 @@ def config_from_env(env: Mapping[str, str]) -> Config:
         tls=tls_from_env(env, "control-plane"),
         log_level=read(env, "LOG_LEVEL", settings.log_level, "INFO"),
         jobs=_job_settings(env),
+        public_urls=read(env, "PUBLIC_URLS", _urls),
     )
     if config.node_id in config.peers:
         raise SettingError(f"PEERS contains this node itself ({config.node_id}); list only the other voters")
@@ -137,6 +140,17 @@ def _peers(text: str) -> dict[str, str]:
                 f"expected id=host:port,id=host:port with each id once, found {item!r}"
             ) from None
     return peers
+
+
+def _urls(text: str) -> dict[str, str]:
+    urls = {}
+    for item in filter(None, (part.strip() for part in text.split(","))):
+        node, _, url = item.partition("=")
+        try:
+            urls[settings.name(node)] = settings.url(url).rstrip("/")
+        except ValueError:
+            raise ValueError(f"expected id=http://host:port,id=http://host:port, found {item!r}") from None
+    return urls
 
 
 def _directory(text: str) -> Path:

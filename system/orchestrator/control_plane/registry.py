@@ -15,7 +15,7 @@ MISSED_HEARTBEATS = 3
 
 @dataclass(frozen=True, slots=True)
 class WorkerView:
-    """A worker's status. `last_seen_s` is the age in seconds of its last heartbeat to this leader, or None."""
+    """A worker's status. `last_seen_s` is the age in seconds of its last known heartbeat, or None."""
 
     id: str
     address: str

@@ -12,6 +12,9 @@ With the default settings, the leader writes a report in three cases:
 - four times a second while a worker's heartbeat is overdue, or this leader has not heard from the worker yet
 
 A leader that has just restarted does not know how long it was down, and does not count that time.
+
+A silence stops at the limit, so it cannot say when a worker was last seen. For that, a report also has the time on the
+wall clock of each heartbeat that this leader has received. That time is only shown, and never decides anything.
 """
 
 from __future__ import annotations
@@ -38,13 +41,20 @@ class ReplicatedRegistry(Registry):
     """
 
     def __init__(
-        self, replica: Replica, offline_after_s: float, now_s: Callable[[], float] = time.monotonic
+        self,
+        replica: Replica,
+        offline_after_s: float,
+        now_s: Callable[[], float] = time.monotonic,
+        wall_s: Callable[[], float] | None = None,
     ) -> None:
         """Start to count each worker's silence, which is the time since its last heartbeat.
 
         The leader proposes these times as reports to the log, so that its successor can go on counting from them.
+
+        wall_s: returns the Unix time. It is None in the simulator, which has no wall clock
         """
         super().__init__(replica, offline_after_s, now_s)
+        self._wall_s = wall_s
         self._interval_s = offline_after_s / MISSED_HEARTBEATS
         # If more time than this lies between two updates of the silences, the leader is taken to have been paused.
         self._stalled_s = replica.node.config.election_max_ns / 1e9
@@ -64,7 +74,17 @@ class ReplicatedRegistry(Registry):
         """Yield all registered workers, ordered by id. The result is reliable only if the replica `is_current`."""
         self._update_silences()
         for view in super().views():
-            yield replace(view, online=self._silent_s[view.id] < self.offline_after_s)
+            last_seen_s = view.last_seen_s
+            if last_seen_s is None:
+                last_seen_s = self._age_of_reported_heartbeat_s(view.id)
+            online = self._silent_s[view.id] < self.offline_after_s
+            yield replace(view, online=online, last_seen_s=last_seen_s)
+
+    def _age_of_reported_heartbeat_s(self, worker: str) -> float | None:
+        seen_ms = self._replica.machine.seen_ms.get(worker)
+        if seen_ms is None or self._wall_s is None:
+            return None
+        return self._wall_s() - seen_ms / 1000
 
     def report(self) -> bytes | None:
         """Return a command that records the time since each worker's last heartbeat, or None if no report is due."""
@@ -76,7 +96,13 @@ class ReplicatedRegistry(Registry):
             return None
         self._proposed_s = self._silent_s
         silent_ms = {name: math.ceil(silent_s * 1000) for name, silent_s in self._silent_s.items()}
-        return json.dumps({"op": "worker_silence", "silent_ms": silent_ms}, separators=(",", ":")).encode()
+        command: dict[str, object] = {"op": "worker_silence", "silent_ms": silent_ms}
+        if self._wall_s is not None:
+            offset_s = self._wall_s() - self._now_s()
+            command["seen_ms"] = {
+                name: round((heard_s + offset_s) * 1000) for name, heard_s in self._heard_s.items()
+            }
+        return json.dumps(command, separators=(",", ":")).encode()
 
     def _is_due(self, worker: str) -> bool:
         """Return whether a worker's silence has changed enough since the last report to need a new one."""

@@ -64,6 +64,7 @@ class StateMachine:
       {"op": "cas", "client", "seq", "key", "value", "expected"}   result {"index", "swapped"}
       {"op": "register_worker", "worker", "address", "cloud"}      result {"index"}
       {"op": "worker_silence", "silent_ms": {worker: integer}}     result {"index"}
+        which may also have "seen_ms": {worker: integer}
       {"op": "tick"}, which removes expired sessions and jobs      result {"index"}
       {"op": "job", "command": a Command of proto/jobs.proto}      result {"answer": the scheduler's answer}
     A session entry's command is {"client"}, result {"index"}.
@@ -83,6 +84,8 @@ class StateMachine:
         self.workers: dict[str, dict[str, str]] = {}
         # The last report of how long each worker was silent (silence.py). It is replaced, never changed.
         self.silent_ms: dict[str, int] = {}
+        # The Unix time of each worker's last reported heartbeat, in milliseconds. It is replaced in the same way.
+        self.seen_ms: dict[str, int] = {}
         self.sessions: dict[str, Session] = {}
         self.scheduler = Scheduler()
         self.ticks = 0
@@ -111,8 +114,9 @@ class StateMachine:
         sessions = self._session_rows()
         jobs = self.scheduler.rows()
         ticks = self.ticks
-        # This needs no copy, because `silent_ms` is only ever replaced as a whole.
+        # These need no copy, because they are only ever replaced as a whole.
         silences = self.silent_ms.items()
+        seen_times = self.seen_ms.items()
 
         def rows() -> Iterator[tuple[Any, ...]]:
             yield "ticks", ticks
@@ -122,6 +126,8 @@ class StateMachine:
             for name, items in (("register", registers), ("worker", workers), ("silence", silences)):
                 for key, value in items:
                     yield name, key, value
+            for worker, seen_ms in seen_times:
+                yield "seen", worker, seen_ms
             yield from sessions
             yield from jobs
 
@@ -140,6 +146,7 @@ class StateMachine:
         self.workers = {}
         self.sessions = {}
         self.silent_ms = {}
+        self.seen_ms = {}
         self.scheduler = Scheduler()
         for line in _lines(data):
             match json.loads(line):
@@ -153,6 +160,8 @@ class StateMachine:
                     self.workers[worker] = registration
                 case ["silence", worker, silent_ms]:
                     self.silent_ms[worker] = silent_ms
+                case ["seen", worker, seen_ms]:
+                    self.seen_ms[worker] = seen_ms
                 case ["session", client, *fields]:
                     self.sessions[client] = Session(*fields)
                 case ["job-total", name, total]:
@@ -180,7 +189,7 @@ class StateMachine:
             case "register_worker":
                 return self._register_worker(index, command)
             case "worker_silence":
-                return self._note_silence(index, command.get("silent_ms"))
+                return self._note_silence(index, command.get("silent_ms"), command.get("seen_ms", {}))
             case "tick":
                 return self._tick(index)
             case "job":
@@ -201,10 +210,12 @@ class StateMachine:
         self.workers[worker] = {"address": _text(command, "address"), "cloud": _text(command, "cloud")}
         return Applied(index, "applied", {"index": index})
 
-    def _note_silence(self, index: int, silent_ms: Any) -> Applied:
-        if not isinstance(silent_ms, dict) or any(type(ms) is not int for ms in silent_ms.values()):
-            raise _MalformedError
+    def _note_silence(self, index: int, silent_ms: Any, seen_ms: Any) -> Applied:
+        for times in (silent_ms, seen_ms):
+            if not isinstance(times, dict) or any(type(ms) is not int for ms in times.values()):
+                raise _MalformedError
         self.silent_ms = dict(silent_ms)
+        self.seen_ms = self.seen_ms | seen_ms
         return Applied(index, "applied", {"index": index})
 
     def _tick(self, index: int) -> Applied:
