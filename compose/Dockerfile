@@ -1,9 +1,10 @@
-# The images of the cluster, a stage for each role. `make build` builds them all.
+# The images of the cluster, a stage for each role. `make build` and `docker compose up` build them.
 #
 # BASE_IMAGE is any image of Debian: debian:bookworm-slim, or python:3.12-slim-bookworm, or what
 # scripts/base-image.sh makes where no registry answers. Not Alpine: protobuf has no wheel for musl, and its
 # pure-Python fallback would encode every message ten times slower.
 ARG BASE_IMAGE=debian:bookworm-slim
+ARG MINIO_IMAGE=quay.io/minio/minio:RELEASE.2025-09-07T16-13-09Z
 
 FROM ${BASE_IMAGE} AS debian
 COPY compose/node/packages.sh /tmp/
@@ -78,10 +79,16 @@ COPY clusters crosswind/clusters
 CMD ["python", "-m", "compose.node.clients"]
 
 # The object store where MinIO's own image cannot be pulled. compose/store.py adds MinIO to it, where that can be had.
-FROM runtime AS store
+FROM runtime AS seaweedfs
 COPY --from=store-deps /store-site/bin/weed /usr/local/bin/weed
 COPY compose/node/store.sh /usr/local/bin/store
 COPY compose/node/store-ready.sh /usr/local/bin/store-ready
 USER 10001:10001
 VOLUME /data
 ENTRYPOINT ["tini", "--", "store"]
+
+# A published image of MinIO, with the script that creates the bucket. MINIO_IMAGE=seaweedfs names the stage above.
+# This stage is the last, so that no builder pulls that image for another one.
+FROM ${MINIO_IMAGE} AS minio
+COPY compose/node/store.sh /usr/local/bin/store
+ENTRYPOINT ["store"]

@@ -10,8 +10,9 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from compose import images, store
+from compose import images, startup, store
 from compose.engine import (
+    IN_PROJECT,
     ONE_BY_ONE,
     PROJECT,
     ROOT,
@@ -22,9 +23,8 @@ from compose.engine import (
     require_engine,
 )
 from compose.round_trip import measure
-from compose.settings import settings
+from compose.settings import env_files, settings
 
-HEALTHY_WITHIN_S = 90
 FILES = ("docker-compose.yml", "docker-compose.realtime.yml")
 # {variable that changes a published port: (default, the service behind it)}
 PORTS = {
@@ -46,14 +46,14 @@ def up() -> None:
     if images.stale():
         images.build()
     ports = chosen_ports(settings())
+    _remove_earlier_release()
     # A cluster that runs already holds its ports itself, so they need to be free only otherwise.
     if not _is_up():
         require_free(ports)
 
     started_s = time.monotonic()
-    _compose(
-        "up", "--detach", "--wait", f"--wait-timeout={HEALTHY_WITHIN_S}", "--no-build", "--remove-orphans"
-    )
+    command = _command(realtime_allowed(images.NAMES["gateway"]))
+    startup.start([*command, "up", "--detach", "--wait", "--no-build", "--remove-orphans"])
     print(f"nine containers healthy after {time.monotonic() - started_s:.1f} s")
     print(f"  {'object store':<24}{store.serving(ports['MINIO_PORT'], images.NAMES['minio'])}")
     for variable, (_, service) in PORTS.items():
@@ -63,9 +63,10 @@ def up() -> None:
 
 def down(*options: str) -> None:
     require_engine()
-    _compose("--profile=harness", "down", "--timeout=5", "--remove-orphans", *options, realtime=False)
-    label = f"--filter=label=com.docker.compose.project={PROJECT}"
-    leftovers = docker("ps", "--all", "--quiet", label) + docker("network", "ls", "--quiet", label)
+    _remove_earlier_release()
+    arguments = ["--profile=harness", "down", "--timeout=5", "--remove-orphans", *options]
+    docker(*_command(realtime=False), *arguments, env=ONE_BY_ONE)
+    leftovers = docker("ps", "--all", "--quiet", IN_PROJECT) + docker("network", "ls", "--quiet", IN_PROJECT)
     if leftovers:
         raise Trouble(
             "some containers or networks were not removed: see `docker ps -a` and `docker network ls`"
@@ -115,39 +116,37 @@ def logs() -> None:
 
 def _command(realtime: bool) -> list[str]:
     files = FILES if realtime else FILES[:1]
-    return ["compose", f"--project-name={PROJECT}", *(f"--file={ROOT / 'compose' / name}" for name in files)]
-
-
-def _compose(*arguments: str, realtime: bool | None = None) -> None:
-    """Run docker compose. Raises Trouble, which names the containers that are not healthy."""
-    uses_realtime = realtime_allowed(images.NAMES["gateway"]) if realtime is None else realtime
-    try:
-        docker(*_command(uses_realtime), *arguments, env=ONE_BY_ONE if "down" in arguments else None)
-    except Trouble as trouble:
-        raise Trouble(f"{trouble}{_unhealthy_containers()}") from None
+    return [
+        "compose",
+        f"--project-name={PROJECT}",
+        *(f"--env-file={path}" for path in env_files()),
+        *(f"--file={ROOT / 'compose' / name}" for name in files),
+    ]
 
 
 def _show(*arguments: str) -> None:
     subprocess.run(["docker", *_command(realtime=False), *arguments], check=False)
 
 
-def _unhealthy_containers() -> str:
-    """Return the containers that are not healthy, as text to append to an error."""
-    listing = docker(
-        "ps",
-        "--all",
-        f"--filter=label=com.docker.compose.project={PROJECT}",
-        "--format={{.Names}}\t{{.Status}}",
-    )
-    unhealthy = [
-        line.split("\t") for line in listing.splitlines() if "(healthy)" not in line and "Created" not in line
-    ]
-    return "".join(f"; {name}: {status}, see docker logs {name}" for name, status in unhealthy)
+def _remove_earlier_release() -> None:
+    """Remove the containers and networks of a cluster that an earlier release has started. Its volumes stay.
+
+    Those networks have other names than ours but the same subnets, so ours cannot be created beside them.
+    """
+    networks = docker("network", "ls", "--format={{.Name}}", IN_PROJECT).split()
+    earlier_networks = [name for name in networks if name.startswith(f"{PROJECT}_")]
+    if not earlier_networks:
+        return
+    print("removing the containers and networks of an earlier release")
+    # One at a time, for the same reason as ONE_BY_ONE.
+    for container in docker("ps", "--all", "--quiet", IN_PROJECT).split():
+        docker("stop", container)
+        docker("rm", container)
+    docker("network", "rm", *earlier_networks)
 
 
 def _is_up() -> bool:
-    in_project = f"--filter=label=com.docker.compose.project={PROJECT}"
-    return docker("ps", "--quiet", in_project, "--filter=label=com.docker.compose.service=gateway") != ""
+    return docker("ps", "--quiet", IN_PROJECT, "--filter=label=com.docker.compose.service=gateway") != ""
 
 
 def chosen_ports(variables: Mapping[str, str]) -> dict[str, int]:

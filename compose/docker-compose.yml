@@ -1,5 +1,5 @@
-# The simulated multi-cloud cluster: nine containers in three clouds' networks. `make sim-up` starts it; every
-# variable is explained in .env.example.
+# The simulated multi-cloud cluster: nine containers in three clouds' networks. `docker compose up` at the repository's
+# root starts it, and so does `make sim-up`. Every variable is explained in .env.example.
 #
 #   net-aws  10.10.S.0/24   cp-aws-1 .11   worker-aws-1 .21  worker-aws-2 .22   minio .31
 #   net-gcp  10.20.S.0/24   cp-gcp-1 .11   worker-gcp-1 .21
@@ -59,6 +59,14 @@ x-container: &container
     driver: json-file
     options: {max-size: 20m, max-file: "2"}
 
+# Of the services that share an image, only the first builds it. Some engines refuse two builds of one name at once.
+x-build: &build
+  context: ..
+  dockerfile: compose/Dockerfile
+  args:
+    BASE_IMAGE: ${BASE_IMAGE:-debian:bookworm-slim}
+    MINIO_IMAGE: ${MINIO_IMAGE:-quay.io/minio/minio:RELEASE.2025-09-07T16-13-09Z}
+
 x-health: &health
   interval: 1s # and five once it is healthy: see node/health.sh
   timeout: 15s
@@ -108,11 +116,6 @@ x-worker: &worker
   healthcheck:
     <<: *health
     test: [CMD, healthy, "http://127.0.0.1:8080/health"]
-  depends_on: &after-control-plane
-    cp-aws-1: {condition: service_healthy}
-    cp-gcp-1: {condition: service_healthy}
-    cp-azure-1: {condition: service_healthy}
-    minio: {condition: service_healthy}
 
 x-worker-environment: &worker-environment
   <<: *store
@@ -129,6 +132,7 @@ services:
   gateway:
     <<: *container
     image: crosswind/gateway
+    build: {<<: *build, target: gateway}
     container_name: ${NAME_PREFIX:-}gateway
     hostname: gateway
     cap_add: [NET_ADMIN, NET_RAW, SYS_NICE] # routes and devices, gratuitous ARP, real-time scheduling
@@ -174,6 +178,7 @@ services:
   minio:
     <<: *container
     image: crosswind/minio
+    build: {<<: *build, target: minio}
     container_name: ${NAME_PREFIX:-}minio
     hostname: minio
     command: [server, /data, --console-address, ":9001"]
@@ -200,6 +205,7 @@ services:
 
   cp-aws-1:
     <<: *control-plane
+    build: {<<: *build, target: control-plane}
     container_name: ${NAME_PREFIX:-}cp-aws-1
     hostname: cp-aws-1
     environment:
@@ -245,6 +251,7 @@ services:
 
   worker-aws-1:
     <<: *worker
+    build: {<<: *build, target: worker}
     container_name: ${NAME_PREFIX:-}worker-aws-1
     hostname: worker-aws-1
     environment:
@@ -252,9 +259,10 @@ services:
       WORKER_ID: worker-aws-1
       CLOUD: aws
       ADVERTISE_ADDR: worker-aws-1:50052
-      BUCKET: pipeline-data # the one that makes it, where it is missing
     networks:
       net-aws: {ipv4_address: "10.10.${SUBNET:-0}.21"}
+    depends_on:
+      cp-aws-1: {condition: service_healthy}
 
   worker-aws-2:
     <<: *worker
@@ -267,6 +275,8 @@ services:
       ADVERTISE_ADDR: worker-aws-2:50052
     networks:
       net-aws: {ipv4_address: "10.10.${SUBNET:-0}.22"}
+    depends_on:
+      cp-aws-1: {condition: service_healthy}
 
   worker-gcp-1:
     <<: *worker
@@ -279,6 +289,8 @@ services:
       ADVERTISE_ADDR: worker-gcp-1:50052
     networks:
       net-gcp: {ipv4_address: "10.20.${SUBNET:-0}.21"}
+    depends_on:
+      cp-gcp-1: {condition: service_healthy}
 
   worker-azure-1:
     <<: *worker
@@ -291,11 +303,14 @@ services:
       ADVERTISE_ADDR: worker-azure-1:50052
     networks:
       net-azure: {ipv4_address: "10.30.${SUBNET:-0}.21"}
+    depends_on:
+      cp-azure-1: {condition: service_healthy}
 
   clients: # the harness' own: where its clients stand, one leg in each cloud
     <<: *container
     profiles: [harness]
     image: crosswind/clients
+    build: {<<: *build, target: clients}
     container_name: ${NAME_PREFIX:-}clients
     hostname: clients
     cap_add: [NET_ADMIN, SETUID, SETGID, KILL]
@@ -322,17 +337,22 @@ services:
 
 networks:
   edge:
+    # The engine publishes a container's ports through the network whose name sorts first.
+    name: ${NAME_PREFIX:-}gateway-edge
     labels: &labels {crosswind.owner: *owner}
     ipam: {config: [{subnet: "10.40.${SUBNET:-0}.0/24"}]}
   net-aws: &cloud
+    name: ${NAME_PREFIX:-}net-aws
     labels: *labels
     driver_opts: {com.docker.network.bridge.inhibit_ipv4: "true", com.docker.network.bridge.enable_ip_masquerade: "false"}
     ipam: {config: [{subnet: "10.10.${SUBNET:-0}.0/24"}]}
   net-gcp:
     <<: *cloud
+    name: ${NAME_PREFIX:-}net-gcp
     ipam: {config: [{subnet: "10.20.${SUBNET:-0}.0/24"}]}
   net-azure:
     <<: *cloud
+    name: ${NAME_PREFIX:-}net-azure
     ipam: {config: [{subnet: "10.30.${SUBNET:-0}.0/24"}]}
 
 volumes:

@@ -9,6 +9,7 @@ from pathlib import Path
 ROOT = Path(__file__).parent.parent
 # The Compose project of `make sim-up`.
 PROJECT = "crosswind"
+IN_PROJECT = f"--filter=label=com.docker.compose.project={PROJECT}"
 WITHOUT_DOCKER = "`make nemesis` runs everything but this without Docker"
 DEFAULT_SOCKET = "unix:///var/run/docker.sock"
 REALTIME_US = 400_000
@@ -22,10 +23,12 @@ class Trouble(Exception):
     """An error in one line: what was wrong, and what to do."""
 
 
-def docker(*arguments: str, env: dict[str, str] | None = None, timeout_s: float | None = None) -> str:
-    """Run a docker command; return its output without the last newline. Raises Trouble."""
+def docker(
+    *arguments: str, env: dict[str, str] | None = None, timeout_s: float | None = None, check: bool = True
+) -> str:
+    """Run a docker command; return its output without the last newline. With `check`, a failure raises Trouble."""
     result = _run(arguments, env, timeout_s)
-    if result.returncode != 0:
+    if check and result.returncode != 0:
         raise Trouble(f"docker {arguments[0]} failed: {last_line(result.stderr or result.stdout)}")
     return result.stdout.strip()
 

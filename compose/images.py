@@ -79,9 +79,10 @@ def _is_available_or_pulled(image: str) -> bool:
     return True
 
 
-def _build_stage(stage: str, name: str, base: str) -> None:
+def _build_stage(stage: str, name: str, base: str, minio_image: str = DEFAULT_STORE) -> None:
     started_s = time.monotonic()
     arguments = ["build", "--file=compose/Dockerfile", f"--build-arg=BASE_IMAGE={base}", f"--target={stage}"]
+    arguments.append(f"--build-arg=MINIO_IMAGE={minio_image}")
     arguments.append(f"--label={SOURCES_LABEL}={_sources_digest()}")
     result = subprocess.run(
         ["docker", *arguments, f"--tag={name}", "."], cwd=ROOT, capture_output=True, text=True, check=False
@@ -104,7 +105,7 @@ def _provide_store(variables: Mapping[str, str], base: str) -> None:
     # has both servers.
     needs_both = requested == DEFAULT_STORE and store.volume_has_seaweedfs(NAMES["gateway"])
     if requested != "seaweedfs" and not needs_both and _is_available_or_pulled(requested):
-        docker("tag", requested, name)
+        _build_stage("minio", name, base, requested)
         print(f"{name} is {requested}")
         return
     if requested not in ("seaweedfs", DEFAULT_STORE):
@@ -113,7 +114,7 @@ def _provide_store(variables: Mapping[str, str], base: str) -> None:
         )
 
     # Build an image with SeaweedFS, and add MinIO to it if that is wanted and possible.
-    _build_stage("store", WITHOUT_MINIO, base)
+    _build_stage("seaweedfs", WITHOUT_MINIO, base)
     image = WITHOUT_MINIO
     server = "SeaweedFS, as MINIO_IMAGE asks"
     if requested != "seaweedfs":

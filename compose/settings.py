@@ -1,14 +1,16 @@
-"""The cluster's variables, as Docker Compose sees them: the environment first, then compose/.env."""
+"""The cluster's variables, as Docker Compose sees them: the environment first, then .env, then compose/.env."""
 
 from __future__ import annotations
 
 import os
 import re
 from collections.abc import Mapping
+from pathlib import Path
 
 from compose.engine import ROOT
 
-ENV_FILE = ROOT / "compose" / ".env"
+# A later file overrides an earlier one.
+ENV_FILES = (ROOT / "compose" / ".env", ROOT / ".env")
 _ASSIGNMENT = re.compile(r"\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=\s*(.*?)\s*")
 
 
@@ -31,7 +33,15 @@ def parse_env(text: str) -> dict[str, str]:
     return variables
 
 
+def env_files() -> list[Path]:
+    """Return those of ENV_FILES that exist. A folder named .env, such as a virtual environment, is left out."""
+    return [path for path in ENV_FILES if path.is_file()]
+
+
 def settings() -> Mapping[str, str]:
     """Return the variables that are set. An empty value means the default, so it is left out."""
-    from_file = parse_env(ENV_FILE.read_text(encoding="utf-8")) if ENV_FILE.exists() else {}
-    return {name: value for name, value in {**from_file, **os.environ}.items() if value}
+    variables: dict[str, str] = {}
+    for path in env_files():
+        variables.update(parse_env(path.read_text(encoding="utf-8")))
+    variables.update(os.environ)
+    return {name: value for name, value in variables.items() if value}

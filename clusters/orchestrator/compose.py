@@ -147,9 +147,14 @@ async def create(project: str, env: Mapping[str, str], *, realtime: bool, more: 
         files.append(REALTIME)
     files += more
     options = ["--env-file", os.devnull, "--profile", "harness"]
-    await run(files, [*options, "-p", project, "create"], env)
+    await run(files, [*options, "-p", project, "create", "--no-build"], env)
 
 
 async def add_clients(project: str) -> None:
     """Create the clients' container in an existing project, with the user's .env, without starting it."""
-    await run([FILE], ["--profile", "harness", "-p", project, "create", "--no-recreate", CLIENTS], {})
+    options = ["--profile", "harness", "-p", project]
+    # The same files in the same order as for `make sim-up` (compose/settings.py).
+    for env_file in (FILE.with_name(".env"), FILE.parents[1] / ".env"):
+        if env_file.is_file():
+            options += ["--env-file", str(env_file)]
+    await run([FILE], [*options, "create", "--no-build", "--no-recreate", CLIENTS], {})

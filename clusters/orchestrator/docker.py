@@ -150,7 +150,6 @@ class DockerCluster(Observed, HasDisks):
             deployment.cluster_id = self.cluster_id
             await deployment.containers.start([*self.services, *self.nodes, compose.CLIENTS])
             await self._until_serving([*self.nodes, compose.STORE])
-            # The workers start after the store, because one of them creates its bucket.
             await deployment.containers.start(self.workers)
             if self._disks:
                 # The directories of the logs must be durable before the faults begin.

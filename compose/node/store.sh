@@ -2,7 +2,9 @@
 # The object store, started with MinIO's command line, `server DIR --console-address :PORT`, and its environment.
 # Its data is written to DIR; S3 answers on port 9000, its console on PORT.
 # It is MinIO, unless the image has none or DIR has data of SeaweedFS: neither server reads the other's files.
+# Both servers start with the bucket of the workers.
 set -eu
+bucket=pipeline-data
 if [ $# -ne 4 ] || [ "$1" != server ] || [ "$3" != --console-address ]; then
     echo "store: expected: server DIR --console-address :PORT" >&2
     exit 2
@@ -10,6 +12,7 @@ fi
 if [ ! -e "$2/filerldb2" ]; then
     if command -v minio >/dev/null; then
         export HOME=/tmp
+        mkdir -p "$2/$bucket" # On a single drive, each folder is a bucket.
         exec minio "$@"
     fi
     if [ -e "$2/.minio.sys" ]; then
@@ -28,5 +31,5 @@ unset AWS_ENDPOINT_URL
 pass_on() { busybox nc -ll -p "$1" -e busybox nc 127.0.0.1 "$2" & }
 pass_on 9000 8333
 pass_on "${4#:}" 23646
-exec weed mini -dir="$2" -ip=127.0.0.1 -ip.bind=127.0.0.1 -s3.port=8333 -admin.port=23646 \
+exec weed mini -dir="$2" -bucket=$bucket -ip=127.0.0.1 -ip.bind=127.0.0.1 -s3.port=8333 -admin.port=23646 \
     -s3.port.iceberg=0 -s3.port.lance=0 -webdav=false -master.telemetry=false

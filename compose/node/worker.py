@@ -1,42 +1,35 @@
-"""Starts a worker's container: creates the bucket that BUCKET names, if any, then runs the worker."""
+"""Starts a worker's container. Every setting but ORCHESTRATOR_ADDR has a default here, so the image also runs alone."""
 
 from __future__ import annotations
 
-import logging
 import os
+import socket
 import sys
+from collections.abc import Mapping
 
-from crosswind.system.orchestrator import logs
 
-# Under `system`, whose lines are logged from INFO up.
-log = logging.getLogger("crosswind.system.orchestrator.worker.bucket")
+def with_defaults(env: Mapping[str, str], hostname: str) -> dict[str, str]:
+    """Return the environment, with a default for each of the worker's settings that is missing or empty.
+
+    The worker itself has no such defaults, because outside a container it must not listen on all addresses unasked.
+    """
+    listen_address = env.get("LISTEN_ADDR") or "0.0.0.0:50052"
+    port = listen_address.rpartition(":")[2]
+    defaults = {
+        "WORKER_ID": hostname,
+        "CLUSTER_ID": "sim",
+        "CLOUD": "local",
+        "LISTEN_ADDR": listen_address,
+        "HTTP_ADDR": "0.0.0.0:8080",
+        "ADVERTISE_ADDR": f"{hostname}:{port}",
+    }
+    missing = {name: value for name, value in defaults.items() if not env.get(name)}
+    return {**env, **missing}
 
 
 def main() -> None:
-    bucket = os.environ.get("BUCKET")
-    if bucket:
-        logs.configure(os.environ["WORKER_ID"], "INFO")
-        ensure_bucket(bucket)
-    os.execvp(sys.executable, [sys.executable, "-m", "crosswind.system.orchestrator.worker"])
-
-
-def ensure_bucket(bucket: str) -> None:
-    """Create the bucket. If the store is down, only log it, since a worker also has other work."""
-    import boto3
-    from botocore.config import Config
-    from botocore.exceptions import BotoCoreError, ClientError
-
-    timeouts = Config(
-        connect_timeout=2, read_timeout=5, retries={"total_max_attempts": 3, "mode": "standard"}
-    )
-    store = boto3.client("s3", config=timeouts)
-    try:
-        store.create_bucket(Bucket=bucket)
-        log.info("Bucket made", extra={"bucket": bucket})
-    except (store.exceptions.BucketAlreadyOwnedByYou, store.exceptions.BucketAlreadyExists):
-        log.info("Bucket is there", extra={"bucket": bucket})
-    except (BotoCoreError, ClientError) as error:
-        log.warning("Bucket could not be made: %s", error, extra={"bucket": bucket})
+    command = [sys.executable, "-m", "crosswind.system.orchestrator.worker"]
+    os.execve(sys.executable, command, with_defaults(os.environ, socket.gethostname()))
 
 
 if __name__ == "__main__":

@@ -122,7 +122,7 @@ def test_fifty_milliseconds_between_clouds_and_none_within(cluster: Cluster) -> 
 
 def test_no_way_by_the_host_s_bridge(cluster: Cluster) -> None:
     """Even for a worker that were root: the host forwards, but has no way into the other cloud."""
-    bridge = json.loads(docker("network", "inspect", f"{cluster.project}_net-aws"))[0]["Id"][:12]
+    bridge = json.loads(docker("network", "inspect", f"{cluster.prefix}net-aws"))[0]["Id"][:12]
     mac = Path(f"/sys/class/net/br-{bridge}/address")
     if not mac.exists() or os.geteuid() != 0:
         pytest.skip("only root of the engine's own machine can change a worker's routes")
@@ -168,7 +168,7 @@ def test_no_way_while_the_gateway_s_process_stands_still(cluster: Cluster) -> No
 
 
 def test_routes_can_be_made_again_after_a_reconnection(cluster: Cluster) -> None:
-    network = f"{cluster.project}_net-gcp"
+    network = f"{cluster.prefix}net-gcp"
     node = f"{cluster.prefix}cp-aws-1"
     docker("network", "disconnect", network, node)
     docker("network", "connect", f"--ip={cluster.address(20, 111)}", network, node)
@@ -229,11 +229,10 @@ def test_a_control_plane_node_puts_and_gets(cluster: Cluster) -> None:
         assert cluster.run(node, "python", "-c", script, put, get) == "b'seen'"
 
 
-def test_the_workers_are_ready_and_one_of_them_made_the_bucket(cluster: Cluster) -> None:
+def test_the_workers_are_ready(cluster: Cluster) -> None:
     for worker in WORKERS:
         said = [json.loads(line)["msg"] for line in docker("logs", cluster.prefix + worker).splitlines()]
         assert "Worker ready" in said, worker
-        assert ("Bucket made" in said) == (worker == "worker-aws-1"), worker
 
 
 @pytest.mark.long
@@ -301,6 +300,38 @@ asyncio.run(call(tls_from_env(os.environ, "worker")))
 asyncio.run(call(None))
 """
     assert cluster.run("worker-aws-1", "python", "-c", script).split() == ["PERMISSION_DENIED", "UNAVAILABLE"]
+
+
+def test_the_worker_s_image_runs_alone_with_only_the_orchestrator_s_address(cluster: Cluster) -> None:
+    options = ["--detach", "--network=none", "--hostname=alone", "--env=ORCHESTRATOR_ADDR=127.0.0.1:50051"]
+    worker = docker("run", *options, images.NAMES["worker"])
+    try:
+        deadline_s = time.monotonic() + 120
+        while "trying again" not in (log := docker("logs", worker)):
+            assert time.monotonic() < deadline_s, log
+            time.sleep(0.2)
+        health = docker("exec", worker, "busybox", "wget", "-qO-", "http://127.0.0.1:8080/health")
+    finally:
+        docker("rm", "--force", worker)
+    assert "Worker ready" in log
+    assert json.loads(health) == {"worker": "alone", "registered": False, "leader": None}
+
+
+@pytest.mark.long
+def test_a_worker_starts_and_registers_while_another_cloud_is_down(cluster: Cluster) -> None:
+    aws = ["cp-aws-1", "worker-aws-1", "worker-aws-2", "minio"]
+    for name in [*aws, "worker-gcp-1"]:
+        cluster.compose("stop", name)
+    try:
+        cluster.compose("up", "--detach", "--wait", "--no-build", "worker-gcp-1")
+        ask_health = ("busybox", "wget", "-qO-", "http://127.0.0.1:8080/health")
+        deadline_s = time.monotonic() + 120
+        while not json.loads(cluster.run("worker-gcp-1", *ask_health))["registered"]:
+            assert time.monotonic() < deadline_s
+            time.sleep(0.2)
+        assert set(cluster.compose("ps", "--services", "--status=running").split()) == NINE - set(aws)
+    finally:
+        cluster.compose("up", "--detach", "--wait", "--no-build")
 
 
 def test_down_leaves_nothing(cluster: Cluster) -> None:

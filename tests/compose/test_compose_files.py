@@ -15,7 +15,9 @@ import pytest
 
 from compose import commands, engine, images
 from compose.engine import Trouble
+from compose.node.worker import with_defaults
 from compose.settings import parse_env
+from crosswind.system.orchestrator.worker.config import from_environment
 from tests.pretended import pretend
 
 COMPOSE = Path(__file__).parents[2] / "compose"
@@ -53,6 +55,20 @@ def test_published_ports_are_the_ones_the_commands_print() -> None:
     published = dict(re.findall(r"127\.0\.0\.1:\$\{([A-Z_]+):-([0-9]+)\}:\2", YAML))
     assert published == {name: str(port) for name, (port, _) in commands.PORTS.items()}
     assert "0.0.0.0:$" not in YAML
+
+
+def test_every_way_to_build_starts_from_the_same_images() -> None:
+    dockerfile = (COMPOSE / "Dockerfile").read_text(encoding="utf-8")
+    for name, image in {"BASE_IMAGE": images.DEFAULT_BASE, "MINIO_IMAGE": images.DEFAULT_STORE}.items():
+        assert variables()[name] == {image}
+        assert f"ARG {name}={image}\n" in dockerfile
+
+
+def test_a_worker_s_container_has_defaults_that_yield_to_what_is_set() -> None:
+    env = {"ORCHESTRATOR_ADDR": "cp:1", "LISTEN_ADDR": "0.0.0.0:7", "CLOUD": "gcp", "WORKER_ID": ""}
+    config = from_environment(with_defaults(env, "box"))
+    assert (config.worker_id, config.cloud, config.advertise_address) == ("box", "gcp", "box:7")
+    assert config.cluster_id == EXAMPLE["CLUSTER_ID"]
 
 
 def test_an_assignment_may_be_quoted_and_commented() -> None:

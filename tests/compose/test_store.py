@@ -81,14 +81,19 @@ def test_the_build_takes_the_first_server_that_it_can_have_and_names_it(
             raise Trouble("no conda")
         return "both", "MinIO X"
 
-    commands: list[tuple[str, ...]] = []
-    monkeypatch.setattr(images, "docker", lambda *words: commands.append(words))
+    # {an image's name: the image from which it was built, or of which it is a tag}
+    origins = {}
+
+    def build_stage(stage, name, base, minio_image=None) -> None:
+        origins[name] = minio_image if stage == "minio" else base
+
+    monkeypatch.setattr(images, "docker", lambda _tag, source, name: origins.update({name: source}))
     monkeypatch.setattr(images, "_is_available_or_pulled", lambda _: pulls)
-    monkeypatch.setattr(images, "_build_stage", lambda *_: None)
+    monkeypatch.setattr(images, "_build_stage", build_stage)
     monkeypatch.setattr(store, "volume_has_seaweedfs", lambda _: old_volume)
     monkeypatch.setattr(store, "add_minio", add_minio)
     images._provide_store({"MINIO_IMAGE": asked} if asked else {}, "base")
-    assert commands == [("tag", image, "crosswind/minio")]
+    assert origins["crosswind/minio"] == image
     (line,) = capsys.readouterr().out.splitlines()
     assert line.endswith(said)
 
@@ -100,7 +105,7 @@ def both() -> str:
         require_engine()
     except Trouble as trouble:
         lacking("docker", "Docker", trouble)
-    images._build_stage("store", images.WITHOUT_MINIO, images._base_image(images.settings()))
+    images._build_stage("seaweedfs", images.WITHOUT_MINIO, images._base_image(images.settings()))
     try:
         return store.add_minio(images.WITHOUT_MINIO)[0]
     except Trouble as trouble:
@@ -140,6 +145,7 @@ def test_a_volume_of_seaweedfs_opens_with_its_objects_beside_minio(both: str, vo
     assert not store.volume_has_seaweedfs(both)
     with serving(images.WITHOUT_MINIO, volume) as port:
         client = signing(f"http://127.0.0.1:{port}")
+        assert [bucket["Name"] for bucket in client.list_buckets()["Buckets"]] == ["pipeline-data"]
         client.create_bucket(Bucket="old")
         client.put_object(Bucket="old", Key="k", Body=body)
         assert store.serving(port, images.WITHOUT_MINIO).startswith("SeaweedFS, since the image has no MinIO")
@@ -153,6 +159,8 @@ def test_a_volume_of_seaweedfs_opens_with_its_objects_beside_minio(both: str, vo
 def test_a_volume_of_minio_is_refused_by_an_image_without_it(both: str, volume: str) -> None:
     with serving(both, volume) as port:
         assert store.serving(port, both).startswith("MinIO RELEASE.")
+        buckets = signing(f"http://127.0.0.1:{port}").list_buckets()["Buckets"]
+        assert [bucket["Name"] for bucket in buckets] == ["pipeline-data"]
     assert not store.volume_has_seaweedfs(both)
     with pytest.raises(Trouble, match=r"has data of MinIO.*make sim-reset"):
         docker("run", "--rm", *options(images.WITHOUT_MINIO, volume), timeout_s=60)

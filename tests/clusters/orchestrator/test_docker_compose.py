@@ -79,6 +79,8 @@ def test_two_slots_have_no_name_subnet_or_port_in_common() -> None:
     two = configured(SLOT + 1)["services"]
     assert not {s["container_name"] for s in one.values()} & {s["container_name"] for s in two.values()}
     assert not set(compose.homes(SLOT).values()) & set(compose.homes(SLOT + 1).values())
+    networks = [network["name"] for network in configured(SLOT)["networks"].values()]
+    assert all(name.startswith(f"crosswind-{SLOT}-") for name in networks)
     ports = [port for service in one.values() for port in service.get("ports", [])]
     assert ports
     assert all(port["published"] == "0" and port["host_ip"] == "127.0.0.1" for port in ports)

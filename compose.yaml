@@ -1,0 +1,5 @@
+# `docker compose up` builds and starts the orchestrator's nine containers. docs/containers.md explains them.
+# Settings come from the environment, then from .env in this folder, then from compose/.env.
+name: crosswind
+include:
+  - compose/docker-compose.yml
