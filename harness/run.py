@@ -19,6 +19,7 @@ from typing import Any
 
 from crosswind._bugs import FAILED_CHECKER, InternalError
 from crosswind._log import log, waiting_for
+from crosswind._stored_texts import CRASHED
 from crosswind.checkers.history import History, HistoryError
 from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.clusters.errors import ClusterError
@@ -349,7 +350,7 @@ def _describe(crash: BaseException | None) -> str | None:
 
 
 def _status(crash: BaseException | None) -> str:
-    return "done" if crash is None else f"crashed: {_describe(crash)}"
+    return "done" if crash is None else f"{CRASHED}{_describe(crash)}"
 
 
 def cluster_of(plan: Plan, scratch: Path) -> Any:

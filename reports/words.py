@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from crosswind._stored_texts import CRASHED
 from crosswind.checkers.formats.op_maps import is_transaction
 from crosswind.checkers.history import Call, Op
 from crosswind.checkers.verdict import Validity, Verdict
@@ -367,7 +368,7 @@ def headline(validity: Validity, verdicts: Sequence[Verdict], covered: str, stat
     """
     decisive_verdicts = [verdict for verdict in verdicts if verdict.valid is validity]
     if not verdicts:
-        crash = status.partition("crashed: ")[2]
+        crash = status.partition(CRASHED)[2]
         return f"The run was not judged: {crash or 'it is not finished'}."
     if validity is Validity.YES:
         return f"No contradiction found: {_all_say_yes(len(verdicts))} over {covered}."

@@ -13,6 +13,7 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Any
 
+from crosswind._stored_texts import NO_SINGLE_BALANCE
 from crosswind.checkers.classics.calls import acknowledged, is_recorded, named, number, precedes
 from crosswind.checkers.history import Call, History, HistoryError, Op
 from crosswind.checkers.op import is_list
@@ -20,9 +21,6 @@ from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed
 
 NAME = "bank"
-# SqlClient, which never deletes an account, fails a transfer with this text and the account's name. A history stores an
-# error only as text, so the checker must look for it.
-_NOT_FOUND = "the SQL client found no single balance for account "
 # The most accounts that a message names.
 _MAX_NAMED = 8
 Sum = int | Fraction
@@ -247,8 +245,8 @@ def _missing_accounts(calls: list[Call]) -> Iterator[Anomaly]:
     for call in calls:
         if call.completion is None:
             continue
-        # If a transfer has missed an account, its error names that account after the text _NOT_FOUND.
-        _, _, account = str(call.completion.error).partition(_NOT_FOUND)
+        # SqlClient never deletes an account. If its transfer has missed one, the stored error names that account.
+        _, _, account = str(call.completion.error).partition(NO_SINGLE_BALANCE)
         if not account or account not in first_reads:
             continue
         transfer = call.invoke

@@ -22,6 +22,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from crosswind._stored_texts import HEAL_FAILED
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.runs.maintained import (
@@ -189,7 +190,7 @@ def slow_connects(history: History) -> str:
 def _unhealed(fault: FaultWindow) -> str:
     message = f"{_describe_fault(fault)} was never healed, so later checks prove nothing"
     # A stored history has the error of a failed heal only in the fault's summary.
-    _, _, heal_error = fault.summary.partition("heal failed: ")
+    _, _, heal_error = fault.summary.partition(HEAL_FAILED)
     return f"{message}: {heal_error}" if heal_error else message
 
 

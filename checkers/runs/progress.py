@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
+from crosswind._stored_texts import NOT_READY
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.host import TOO_SLOW, lag_within, only_too_slow
 from crosswind.checkers.runs.calm import still_harmed
@@ -163,7 +164,7 @@ def _is_still_in_force(history: History, fault: FaultWindow) -> bool:
         return False
     starts_nodes = history.facts.get("cluster") != "running"
     # A stored history has the error of a failed heal only in the fault's summary.
-    never_became_ready = starts_nodes and _only_restarts(fault) and "is not ready" in fault.summary
+    never_became_ready = starts_nodes and _only_restarts(fault) and NOT_READY in fault.summary
     return not never_became_ready
 
 

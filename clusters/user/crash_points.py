@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+from crosswind._stored_texts import NOT_READY
 from crosswind.clusters.disks.of_nodes import HasDisks
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
@@ -50,7 +51,7 @@ class HasPoints(Described, HasDisks):
 
             try:
                 await self._wait_until(
-                    is_decided, lambda: f"{name} is not ready", what=f"{name} to be ready, or to exit"
+                    is_decided, lambda: f"{name} {NOT_READY}", what=f"{name} to be ready, or to exit"
                 )
             except ClusterError as error:
                 return str(error)

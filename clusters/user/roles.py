@@ -13,6 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, cast
 
+from crosswind._stored_texts import NOT_READY
 from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import OUTPUT, Source, find, log_of
@@ -311,7 +312,7 @@ class Roles(Described, Supervised):
         missing_text = f": its output lacks {ready_text!r}" if isinstance(ready_text, str) else ""
         await self._wait_until(
             ready,
-            lambda: f"{name} is not ready{missing_text}{self._log_tail(name)}",
+            lambda: f"{name} {NOT_READY}{missing_text}{self._log_tail(name)}",
             what=f"{name} to be ready",
         )
         self._was_ready.add(name)

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Any, cast
 
 from crosswind._log import log, waiting_for
+from crosswind._stored_texts import HEAL_FAILED
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
@@ -335,7 +336,7 @@ class Injector:
             if is_inject:
                 self._inject_evidence[step.number] = evidence
         except Exception as error:
-            failure = f"{step.action} failed: {error}"
+            failure = f"inject failed: {error}" if is_inject else f"{HEAL_FAILED}{error}"
             self.raised.append(error)
             evidence = self._record_failure(step, failure)
         finally:

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, cast
 
 from crosswind._bugs import FAILED_CHECKER, InternalError
+from crosswind._stored_texts import CRASHED
 from crosswind.checkers import (
     CHECKERS,
     OF_ANY_SYSTEM,
@@ -356,4 +357,4 @@ def _crash_of(meta: dict[str, Any]) -> str | None:
         return "it is still running, or its harness was killed"
     if status == "done":
         return None
-    return status.removeprefix("crashed: ") or "unknown"
+    return status.removeprefix(CRASHED) or "unknown"

@@ -7,6 +7,7 @@ from functools import cached_property, partial
 from numbers import Number
 from typing import Any
 
+from crosswind._stored_texts import NO_SINGLE_BALANCE
 from crosswind.system.interface import Fail
 from crosswind.system.sql.connection import SqlConnection, level_of
 from crosswind.system.sql.dialects import DIALECTS, LEVELS
@@ -111,7 +112,7 @@ class SqlClient(SqlConnection):
             old_balances = self._balances_to_update(source, target)
             for account in (source, target):
                 if not isinstance(old_balances.get(account), Number):  # the bank's checker reports this error
-                    raise Fail(f"the SQL client found no single balance for account {account}")
+                    raise Fail(f"{NO_SINGLE_BALANCE}{account}")
             if old_balances[source] < amount:
                 return False
             # Update the accounts in the order of their numbers, in which they were also read.

@@ -18,6 +18,7 @@ from ipaddress import ip_address, ip_interface
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from crosswind._stored_texts import NOT_READY
 from crosswind.clusters.container import compose_command, compose_copy
 from crosswind.clusters.container.addresses import addresses_of, end_of, machine_of
 from crosswind.clusters.container.compose_copy import Member
@@ -320,7 +321,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             return await self._ready(self._direct_nodes[node])
 
         try:
-            await self._wait_until(ready, lambda: f"{node} is not ready", what=f"{node} to be ready")
+            await self._wait_until(ready, lambda: f"{node} {NOT_READY}", what=f"{node} to be ready")
         except ClusterError as error:
             error_with_log = ClusterError(f"{error}{await project.engine.last_lines(container)}")
             error_with_log.ended_node = error.ended_node

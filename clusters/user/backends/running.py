@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from crosswind._stored_texts import NOT_READY
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
@@ -209,7 +210,7 @@ class RunningCluster(Described):
     async def _until_ready(self, name: str) -> None:
         await self._wait_until(
             lambda: self._ready(self._direct_nodes[name]),
-            lambda: f"{name} is not ready",
+            lambda: f"{name} {NOT_READY}",
             what=f"{name} to be ready",
         )
 
