@@ -9,7 +9,6 @@ that is not linearizable. A second algorithm checks the counterexample.
 
 from __future__ import annotations
 
-import re
 from bisect import insort
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
@@ -19,6 +18,7 @@ from typing import Any, cast
 
 from crosswind.checkers.history import Call, History, HistoryError
 from crosswind.checkers.linear.certificate import verify
+from crosswind.checkers.linear.contradictions.telling import indices_named_in
 from crosswind.checkers.linear.core import Core, core, showed_at
 from crosswind.checkers.linear.objects import ALONE, Objects, failed_writes
 from crosswind.checkers.linear.operations import NEVER, UNKNOWN, Decision, Limits, Model, Operation
@@ -335,8 +335,8 @@ def _anomaly(
     message = _with_key(result.key, message)
 
     indices = [operation.index for operation in operations]
-    # The message names operations as "#12". If it names none of them, all operations count for the time.
-    named_indices = set(map(int, re.findall(r"#(\d{1,15})\b", message))).intersection(indices)
+    # If the message names none of the operations, all of them count for the time.
+    named_indices = indices_named_in(message).intersection(indices)
     named_calls = result.calls.named(named_indices or set(indices))
     time_ns = max((call.invoke.time_ns for call in named_calls.values()), default=None)
     if failed_write is not None:

@@ -42,6 +42,17 @@ class Dependency:
     relation: str
     why: str = ""
 
+    # A stored dependency has its kind and its key only in `relation`. These two properties are its only readers.
+    @property
+    def kind(self) -> str:
+        """Return the relation without its key, such as "rw"."""
+        return self.relation.partition(" ")[0]
+
+    @property
+    def key(self) -> str:
+        """Return the relation's key as text, or "" if it has none."""
+        return self.relation.partition(" ")[2]
+
 
 # The flag that an anomaly's message may suggest. Anomalies are stored, and their format has no field for a
 # suggestion, so the writers and the reader of such a message share this constant.

@@ -14,6 +14,8 @@ from typing import TypeVar
 
 from crosswind.checkers.verdict import Validity
 
+_BUDGET_OPTION = "budget_s="
+
 NOT_REACHED = "the search ended first"
 
 _Case = TypeVar("_Case")
@@ -190,3 +192,13 @@ def _case_names(entries: list[Entry], max_names: int) -> str:
     separator = "; " if has_punctuation else ", "
     more = f" and {len(entries) - max_names:,} more" if len(entries) > max_names else ""
     return separator.join(names) + more
+
+
+def budget_used_up(budget_s: float) -> str:
+    """Return the reason for leaving out the cases that did not fit into the budget."""
+    return f"{_BUDGET_OPTION}{budget_s:g} was used up"
+
+
+def blames_budget(gap: str) -> bool:
+    """Tell whether a gap has the reason of `budget_used_up`. A stored exploration has its reasons only as text."""
+    return _BUDGET_OPTION in gap

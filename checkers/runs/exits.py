@@ -6,6 +6,8 @@ from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 
 NAME = "exits"
+KIND = "unexpected-exit"
+_BEFORE_OUTPUT = "it said: "
 
 
 def exits(history: History) -> Verdict:
@@ -15,8 +17,8 @@ def exits(history: History) -> Verdict:
     anomalies = []
     for process in ended or ():
         message = f"{process['node']} ended with exit code {process['code']}, though the run did not stop it"
-        message += f"; it said: {process['why']}" if process.get("why") else "; see the end of its log"
-        anomalies.append(Anomaly("unexpected-exit", message, time_ns=process["time_ns"]))
+        message += f"; {_BEFORE_OUTPUT}{process['why']}" if process.get("why") else "; see the end of its log"
+        anomalies.append(Anomaly(KIND, message, time_ns=process["time_ns"]))
 
     starts = history.facts.get("starts") or {}
     return conclude(
@@ -27,3 +29,12 @@ def exits(history: History) -> Verdict:
         vacuous=[] if starts else ["no process was started"],
         evidence={"starts": dict(starts)},
     )
+
+
+def last_output_in(anomaly: Anomaly) -> str:
+    """Return the last output of the process that an anomaly of this checker is about, or "".
+
+    A stored anomaly has no field for it, so this is the one reader of the message that `exits` writes.
+    """
+    _, _, last_output = anomaly.message.partition(_BEFORE_OUTPUT)
+    return last_output

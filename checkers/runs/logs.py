@@ -81,6 +81,16 @@ def _anomaly(node: str, match: Mapping[str, Any]) -> Anomaly:
     )
 
 
+def pattern_in(anomaly: Anomaly) -> str:
+    """Return the pattern whose match an anomaly of this checker reports.
+
+    A stored anomaly has no field for it, so this is the one reader of the message that `_anomaly` writes.
+    """
+    _, _, after_backtick = anomaly.message.partition("`")
+    pattern, _, _ = after_backtick.partition("` (")
+    return pattern
+
+
 def _missing(nodes: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, bool]]:
     """Yield (message, is_serious) for each log file that never existed on at least one node.
 

@@ -286,7 +286,7 @@ class _GroupJudge:
             message = re.sub(rf"(written|writes|wrote) {_SEEN}", r"\1 that", message)
             return replace(anomaly, message=re.sub(rf"had read ({_SEEN}|{_MISSED})", r"had \1 that", message))
         cycle = tuple(replace(step, why=self._reword_reason(step)) for step in anomaly.cycle)
-        is_phantom = any(step.relation.startswith(f"rw {_INSERT}") for step in cycle)
+        is_phantom = any(step.kind == "rw" and step.key.startswith(_INSERT) for step in cycle)
         reasons = "; ".join(f"#{step.source} comes before #{step.target}: {step.why}" for step in cycle)
         kind = anomaly.kind.replace("-item", "") if is_phantom else anomaly.kind
         return replace(anomaly, kind=kind, message=f"{reasons}. No order has all of these", cycle=cycle)
@@ -305,16 +305,15 @@ class _GroupJudge:
 
         For example: "#4 read 1..9 and missed that #2 inserted row 3". Only rw and wr dependencies are reworded.
         """
-        # A relation has the form "rw insert of row 3".
-        relation = step.relation.partition(" ")[0]
-        if relation not in ("rw", "wr"):
+        if step.kind not in ("rw", "wr"):
             return step.why
-        row = int(step.relation.rpartition(" ")[2])
-        saw_write = relation == "wr"
+        # The key is one of the registers of `_on_registers`.
+        is_insert = step.key.startswith(_INSERT)
+        row = int(step.key.removeprefix(_INSERT if is_insert else _REMOVAL))
+        saw_write = step.kind == "wr"
         reader, writer = (step.target, step.source) if saw_write else (step.source, step.target)
 
         # A read returns the row if it saw the insert, or missed the removal.
-        is_insert = _INSERT in step.relation
         returned_row = saw_write == is_insert
         calls = self._group.calls
         write = f"#{writer} {_describe_write(calls[writer], row)}"

@@ -75,7 +75,7 @@ def _implies(one: str, other: str) -> bool:
 def common_name(anomaly: Anomaly) -> str:
     """Return an anomaly's common name, such as "write skew". If it has none, return its formal name, such as "G1c"."""
     kind = anomaly.kind
-    relations = sorted(step.relation.partition(" ")[0] for step in anomaly.cycle)
+    relations = sorted(step.kind for step in anomaly.cycle)
     if kind == "G-nonadjacent-item" and relations == ["rw", "rw", "wr", "wr"]:
         return "long fork"
     return _COMMON_NAMES.get(kind, kind if kind.startswith("G") else kind.replace("-", " "))

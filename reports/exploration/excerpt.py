@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.finding import Finding, Rule
-from crosswind.reports.exploration.result import DISK, Message, Trial
-from crosswind.reports.exploration.statement import Statement
+from crosswind.reports.exploration.result import DISK, Message, Trial, split_label
+from crosswind.reports.exploration.statement import BEFORE_ARRIVAL, Statement
 from crosswind.reports.secrets import hide
 
 # How many statements are shown: usually, and if the fault or the race itself needs more.
@@ -73,7 +73,7 @@ def statements_of(trial: Trial) -> list[Statement]:
     # Whether the client has begun to retry its call. This marks all statements from then on.
     in_retry = False
     for message in last_messages.values():
-        name, _, outcome = message.label.partition(" -> ")
+        name, outcome = split_label(message.label)
         # The test's client calls the application, which can be told from a server because it makes requests itself.
         is_application_call = message.source == CLIENT and message.target in callers
         if is_application_call:
@@ -106,7 +106,7 @@ def statements_of(trial: Trial) -> list[Statement]:
 
 
 def _describe_fault(message: Message) -> str:
-    return f"{message.fault}, before it arrived" if message.side == "request" else f"{message.fault}"
+    return f"{message.fault}{BEFORE_ARRIVAL}" if message.side == "request" else f"{message.fault}"
 
 
 def _is_write(message: Message, name: str) -> bool:
@@ -314,23 +314,18 @@ def retried(trial: Trial) -> Statement | None:
         if not hit_statement.fault or hit_statement.fault.endswith("-idle"):
             continue
         # Without a finding, blame a retry only if the fault hit the reply of a write or a commit.
-        was_reply_of_write = (hit_statement.writes or hit_statement.commits) and _has_arrived(hit_statement)
+        was_reply_of_write = (hit_statement.writes or hit_statement.commits) and hit_statement.has_arrived
         if not trial.finding and not was_reply_of_write:
             continue
         later_texts = {statement.text for statement in excerpt[index + 1 :]}
         repeated_writes = [
             statement
             for statement in reversed(excerpt[: index + 1])
-            if statement.writes and _has_arrived(statement) and statement.text in later_texts
+            if statement.writes and statement.has_arrived and statement.text in later_texts
         ]
         if repeated_writes:
             return min(repeated_writes, key=lambda write: _table_rank(trial, write))
     return None
-
-
-def _has_arrived(statement: Statement) -> bool:
-    """Tell whether a statement reached its server. See `_describe_fault`."""
-    return "before" not in statement.fault
 
 
 def cause_of(trial: Trial) -> tuple[str, Sequence[Statement]]:

@@ -64,6 +64,15 @@ class Outcome(StrEnum):
     WAITED = "waited"
 
 
+def split_label(label: str) -> tuple[str, str]:
+    """Split a label such as "GET cart -> ok" into the exchange's name and its outcome. A request's outcome is "".
+
+    Labels are stored, and users write them in tests, so their form cannot change.
+    """
+    name, _, outcome = label.partition(" -> ")
+    return name, outcome
+
+
 @dataclass(frozen=True, slots=True)
 class Point:
     """A fault, and the exchange or disk call that it is aimed at."""
@@ -101,7 +110,8 @@ class Point:
     @property
     def request(self) -> str:
         """Return the name of the exchange, without its outcome."""
-        return self.label.partition(" -> ")[0]
+        name, _ = split_label(self.label)
+        return name
 
     @property
     def before(self) -> bool:

@@ -5,6 +5,9 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+# Follows the fault's name in `Statement.fault` if the fault hit the request. A stored statement has no field for that.
+BEFORE_ARRIVAL = ", before it arrived"
+
 
 @dataclass(frozen=True, slots=True)
 class Frame:
@@ -55,6 +58,11 @@ class Statement:
         return self.name.startswith("COMMIT") and not self.name.startswith(
             ("COMMIT of nothing", "COMMIT of SELECT")
         )
+
+    @property
+    def has_arrived(self) -> bool:
+        """Tell whether it reached its server."""
+        return not self.fault.endswith(BEFORE_ARRIVAL)
 
     @property
     def table(self) -> str:

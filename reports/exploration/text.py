@@ -7,6 +7,7 @@ import shlex
 import textwrap
 
 from crosswind.checkers.verdict import Validity
+from crosswind.reports.account import blames_budget
 from crosswind.reports.exploration import coverage, race_text
 from crosswind.reports.exploration.finding_text import statement_lines
 from crosswind.reports.exploration.grouping import grouped_failures, has_other_error
@@ -258,7 +259,7 @@ def _coverage_lines(result: Exploration) -> list[str]:
     lines = []
     if result.gaps:
         lines += ["", "Not covered:", *(f"    {gap}" for gap in result.gaps)]
-    if any("budget_s=" in gap for gap in result.gaps):
+    if any(blames_budget(gap) for gap in result.gaps):
         lines.append("To try more, raise budget_s.")
     if result.switches is not None and any(f"{SLOW}," in gap or f"{SLOW} " in gap for gap in result.gaps):
         lines.append(

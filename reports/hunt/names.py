@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 
 from msgspec import Struct
 
+from crosswind.checkers.runs import exits, logs
 from crosswind.checkers.verdict import Anomaly
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.nemesis import Aimed
@@ -74,14 +75,11 @@ def name_of(checker: str, anomaly: Anomaly, faults: Iterable[str], point: str, w
     symptom = _SYMPTOMS.get(anomaly.kind, anomaly.kind)
     if anomaly.kind == FAILED_CHECK:
         symptom += f":{slug(checker)}"
-    elif anomaly.kind == "log-pattern":
-        # The message quotes the pattern in backticks.
-        _, _, after_backtick = anomaly.message.partition("`")
-        pattern, _, _ = after_backtick.partition("` (")
-        symptom += f":{slug(pattern)}"
-    elif anomaly.kind == "unexpected-exit":
-        # Tell crashes apart by the first words of the node's last output, which the message quotes.
-        _, _, last_output = anomaly.message.partition("it said: ")
+    elif anomaly.kind == logs.KIND:
+        symptom += f":{slug(logs.pattern_in(anomaly))}"
+    elif anomaly.kind == exits.KIND:
+        # Tell crashes apart by the first words of the node's last output.
+        last_output = exits.last_output_in(anomaly)
         tokens = [token.strip(":,.") for token in last_output.lower().split()]
         # Leave out times, paths and numbers, which differ from run to run.
         if plain_words := [token for token in tokens if token.isalpha()]:

@@ -117,7 +117,7 @@ def _edge(source: _Point, target: _Point, step: Dependency, box: _Size, height: 
         element(
             "text", words.shorten(step.relation, 24), x=f"{label_x:.0f}", y=f"{label_y:.0f}", dy="0.35em"
         ),
-        class_=f"edge {step.relation.partition(' ')[0]}",
+        class_=f"edge {step.kind}",
     )
 
 

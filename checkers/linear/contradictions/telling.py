@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -89,6 +90,14 @@ def _named(op: Operation, details: list[str]) -> str:
     # An operation with a negative index stands for the initial state (beginnings.begun).
     name = f"{f} #{op.index}" if op.index >= 0 else f"the initial {f}"
     return f"{name} ({', '.join(details)})" if details else name
+
+
+def indices_named_in(message: str) -> set[int]:
+    """Return the indices of the operations that an explanation names. This is the one reader of what `_named` writes.
+
+    Only the finished message shows them, because an explanation may shorten a list of operations.
+    """
+    return {int(index) for index in re.findall(r"#(\d{1,15})\b", message)}
 
 
 def outcome(op: Operation) -> str:

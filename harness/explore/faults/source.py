@@ -25,7 +25,7 @@ from crosswind.harness.explore.search.confirm import confirm
 from crosswind.harness.explore.search.options import IN_ANOTHER_SHARD, Options
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.search.queue import Round
-from crosswind.reports.account import Effect
+from crosswind.reports.account import Effect, budget_used_up
 from crosswind.reports.exploration.grouping import symptoms_of
 from crosswind.reports.exploration.result import FAULTS, PAIRS, Exploration, Message, Outcome, Point, Trial
 
@@ -156,7 +156,7 @@ class FaultSource:
         # Pairs of faults have a time budget. This test cannot drop a single fault: `_pairs_s` stays 0 until the pairs
         # are planned, and from then on the lines hold only pairs.
         if self._pairs_s >= self._options.pairs_s:
-            self._result.account.leave_out(PAIRS, point, f"budget_s={self._options.pairs_s:g} was used up")
+            self._result.account.leave_out(PAIRS, point, budget_used_up(self._options.pairs_s))
             return None
         self._running_count += 1
         return Plan(

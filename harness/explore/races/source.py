@@ -28,7 +28,7 @@ from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.search.queue import Round
 from crosswind.harness.scripted.schedule import Choice, Trace
-from crosswind.reports.account import NOT_REACHED, Account, Effect
+from crosswind.reports.account import NOT_REACHED, Account, Effect, budget_used_up
 from crosswind.reports.exploration.grouping import symptoms_of
 from crosswind.reports.exploration.order import (
     AT_ONCE,
@@ -209,7 +209,7 @@ class RaceSource:
         if self._ends_at_failure and self._result.failures:
             return "the search ends at the first failure"
         budget_s = self._options.orders_s
-        return f"budget_s={budget_s:g} was used up" if self._spent_s >= budget_s else ""
+        return budget_used_up(budget_s) if self._spent_s >= budget_s else ""
 
     def _finish(self, queues: list[Orders]) -> None:
         """End the rounds before the last, and record what they have left out."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -11,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from crosswind.harness.explore.running.cluster import Cluster
+from crosswind.harness.explore.running.evidence import has_timed_out
 from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.scripted.schedule import Trace
 from crosswind.reports.exploration.result import Message, Outcome, Point, Trial
@@ -18,7 +18,6 @@ from crosswind.reports.exploration.result import Message, Outcome, Point, Trial
 # The machine has stalled if it kept a timer waiting for so long, as in hunts.
 STALL_S = 1.0
 _BEAT_S = 0.1
-_TIMEOUT_ERROR = re.compile(r"^(NotInTime|Stuck)\b|time(d )?out|deadline", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -90,7 +89,7 @@ class Attempt:
     @property
     def is_late(self) -> bool:
         """Return whether the trial failed because it missed a deadline, and not because of a wrong answer."""
-        return bool(_TIMEOUT_ERROR.search(self.trial.error))
+        return has_timed_out(self.trial)
 
     @property
     def host_problem(self) -> str:

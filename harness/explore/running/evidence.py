@@ -19,6 +19,7 @@ LOG_CHARACTERS = 100_000
 FAILURES = (Exception, Stuck, pytest.fail.Exception)
 
 _LIBRARIES = (*map(sysconfig.get_path, ("stdlib", "purelib")), str(Path(__file__).parents[1]), "<")
+_TIMEOUT_ERROR = re.compile(r"^(NotInTime|Stuck)\b|time(d )?out|deadline", re.IGNORECASE)
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -28,6 +29,15 @@ def log_lines(text: str, hide: Callable[[str], str]) -> list[str]:
         text = text[-LOG_CHARACTERS:].partition("\n")[2]
     lines = hide(_COLOUR.sub("", text)).splitlines()[-LOG_LINES:]
     return [words.shorten(line.expandtabs(4), 400) for line in lines]
+
+
+def has_timed_out(trial: Trial) -> bool:
+    """Tell whether the error that `describe` has stored is a timeout.
+
+    A trial stores its error only as text: the name of its class, and its message. Most timeouts come from the user's
+    libraries, which have no common class for them, so their words are all that there is to go by.
+    """
+    return bool(_TIMEOUT_ERROR.search(trial.error))
 
 
 def describe(trial: Trial, outcome: Outcome, error: BaseException, hide: Callable[[str], str]) -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from crosswind.harness.scripted.at_exchange import Seen
 from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.result import split_label
 
 # How long the application must have been left alone once, so that a poll of once a second is known.
 _FIRST_LOOK_S = 1.3
@@ -72,7 +73,7 @@ class Pollers:
             return
 
         self._last_heard_s[role] = at_s
-        label = record.label.partition(" -> ")[0]
+        label, _ = split_label(record.label)
         key = record.statement or label
         is_request = record.side == "request"
         # A message is unprompted if it cannot be the work of a request or of a restart.
