@@ -333,8 +333,9 @@ def _judge_file(
         verdict = Verdict(name, Validity.UNKNOWN, str(limit))
         return Judged(path, time.perf_counter() - started_s, verdict=verdict, reason=str(limit))
     except HistoryError as error:
-        # An error of a file's reader starts with the path already. An error of a checker does not.
-        reason = str(error) if str(error).startswith(str(path)) else f"{path}: {error}"
+        # An error of the file's reader names the file already. An error of a checker does not.
+        was_read = history is not None
+        reason = f"{path}: {error}" if was_read else str(error)
         return Judged(path, time.perf_counter() - started_s, reason=reason)
     except Exception as error:  # The other files can still be judged.
         if isinstance(model, str):
