@@ -111,8 +111,11 @@ def window(measured: Measured, finding: RunFinding) -> Window | None:
     lines_before = bisect_right([group[0]["time_ns"] for group in groups], moment_ns)
     shown_positions = _lines_to_show(lines, lines_before)
     shown_before = sum(position < lines_before for position in shown_positions)
+    shown_after = len(shown_positions) - shown_before
     return Window(
-        [lines[position] for position in shown_positions], before=lines_before - shown_before, after=0
+        [lines[position] for position in shown_positions],
+        before=lines_before - shown_before,
+        after=len(lines) - lines_before - shown_after,
     )
 
 

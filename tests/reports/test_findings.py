@@ -9,7 +9,7 @@ from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.reports.findings import find
 from crosswind.reports.measure import measure
 from crosswind.reports.page.linear import partial_order
-from crosswind.reports.page.moment import logs_at, window
+from crosswind.reports.page.moment import MOST_AFTER, logs_at, window
 from crosswind.reports.rules import rule_of
 from tests.checkers.build import (
     MS,
@@ -89,6 +89,20 @@ def test_the_merged_log_marks_the_decisive_event() -> None:
     assert [(index, [cell.text for cell in cells]) for index, cells in compared.rows] == [
         (1, ["term 1", "deleted (term 1)"])
     ]
+
+
+def test_the_merged_log_counts_the_later_lines_that_it_omits() -> None:
+    measured = measure(deleted())
+    anomaly = Anomaly("needless-election", "n2 started an election", time_ns=500 * MS)
+    (first,) = find(measured, [Verdict("invariants", Validity.NO, "", (anomaly,))])
+    later_events = [
+        {"event": "commit", "node": "n1", "boot": 1, "seq": 100 + n, "index": 9, "time_ns": (501 + n) * MS}
+        for n in range(MOST_AFTER + 3)
+    ]
+    assert window(measured, first).after == 0
+    longer_run = deleted()
+    longer_run.events["n1"][-1].extend(later_events)
+    assert window(measure(longer_run), first).after == 3
 
 
 def test_what_no_node_logged_is_marked_among_what_the_nodes_did() -> None:
