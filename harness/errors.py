@@ -15,6 +15,20 @@ class PlanError(ValueError):
             crosswind.run("etcd", nemesis="partiton")
     """
 
+    _reason: str | None = None
+
+    @classmethod
+    def about(cls, option: str, reason: str) -> PlanError:
+        """Return an error whose message begins with the option to blame, such as "--nemesis=kill"."""
+        error = cls(f"{option}: {reason}")
+        error._reason = reason
+        return error
+
+    @property
+    def reason(self) -> str:
+        """Return the message without the option that it begins with."""
+        return str(self) if self._reason is None else self._reason
+
 
 class ExecutorError(Exception):
     """Raised if no process or worker can run the sweep. The message says why, and what to do."""

@@ -94,17 +94,18 @@ class Orchestrator(System[Clouds]):
         known("cluster", plan.cluster, CLUSTERS)
         node_counts = CLUSTERS[plan.cluster].node_counts
         if plan.nodes not in node_counts:
-            raise PlanError(
-                f"--nodes={plan.nodes} --cluster={plan.cluster}: the control plane of this cluster has"
-                f" {' or '.join(map(str, node_counts))} nodes; change --nodes"
+            raise PlanError.about(
+                f"--nodes={plan.nodes} --cluster={plan.cluster}",
+                f"the control plane of this cluster has"
+                f" {' or '.join(map(str, node_counts))} nodes; change --nodes",
             )
         return {node: sites.ROLES[node] for node in sites.control_plane(plan.nodes)}
 
     def check(self, plan: Plan) -> None:
         """Raise PlanError if the orchestrator cannot run the plan."""
         if plan.client_processes:
-            raise PlanError(
-                f"--client-processes={plan.client_processes}: only a --system with a Client has this option"
+            raise PlanError.about(
+                f"--client-processes={plan.client_processes}", "only a --system with a Client has this option"
             )
         user_code = [name for name in (plan.workload, *plan.nemeses) if is_own(name)]
         if user_code:
@@ -119,8 +120,9 @@ class Orchestrator(System[Clouds]):
         _check_workload(plan.workload, plan.cluster)
         for name, nemesis in plan.faults().items():
             if plan.nodes < nemesis.min_nodes:
-                raise PlanError(
-                    f"--nemesis={name} --nodes={plan.nodes}: {name} needs at least {nemesis.min_nodes} nodes"
+                raise PlanError.about(
+                    f"--nemesis={name} --nodes={plan.nodes}",
+                    f"{name} needs at least {nemesis.min_nodes} nodes",
                 )
             _check_cluster(name, plan.cluster)
         # Only some kinds of cluster have disks to check. For the others, that check does nothing.
@@ -132,7 +134,7 @@ class Orchestrator(System[Clouds]):
             CLUSTERS[plan.cluster].check()
         except ClusterError as error:
             remedy = "" if plan.cluster == "local" else "; --cluster=local needs no Docker"
-            raise PlanError(f"--cluster={plan.cluster}: {error}{remedy}") from None
+            raise PlanError.about(f"--cluster={plan.cluster}", f"{error}{remedy}") from None
         if plan.needs_store and plan.cluster == "local":
             try:
                 object_store.program()
@@ -285,16 +287,19 @@ class _Phases:
 
 def _check_attach(plan: Plan) -> None:
     if plan.cluster != "docker":
-        raise PlanError(f"--attach --cluster={plan.cluster}: only the docker cluster can be attached to")
+        raise PlanError.about(
+            f"--attach --cluster={plan.cluster}", "only the docker cluster can be attached to"
+        )
     if plan.mutant is not None:
-        raise PlanError(
-            f"--attach --mutant={plan.mutant}: a bug cannot be planted in a cluster that is already running;"
-            " leave out one of the two flags"
+        raise PlanError.about(
+            f"--attach --mutant={plan.mutant}",
+            "a bug cannot be planted in a cluster that is already running; leave out one of the two flags",
         )
     if plan.needs_disks:
-        raise PlanError(
-            f"--attach --nemesis={','.join(plan.nemeses)}: a running cluster has ordinary disks,"
-            " which cannot be made to fail; leave out --attach or the disk faults"
+        raise PlanError.about(
+            f"--attach --nemesis={','.join(plan.nemeses)}",
+            "a running cluster has ordinary disks,"
+            " which cannot be made to fail; leave out --attach or the disk faults",
         )
 
 
@@ -304,14 +309,14 @@ def _check_workload(workload: str, cluster: str) -> None:
     methods = {*dir(Operations), *dir(JobOperations)}
     if missing := sorted(WORKLOADS[workload].methods - methods):
         alternatives = [name for name, other in WORKLOADS.items() if other.methods <= methods]
-        raise PlanError(
-            f"--workload={workload}: the orchestrator has no {', '.join(missing)};"
-            f" it supports: {', '.join(alternatives)}"
+        raise PlanError.about(
+            f"--workload={workload}",
+            f"the orchestrator has no {', '.join(missing)}; it supports: {', '.join(alternatives)}",
         )
     if missing := sorted(WORKLOADS[workload].needs - CLUSTERS[cluster].capabilities):
-        raise PlanError(
-            f"--workload={workload} --cluster={cluster}: {workload} needs a cluster that {offers(missing)};"
-            f" {cluster} does not"
+        raise PlanError.about(
+            f"--workload={workload} --cluster={cluster}",
+            f"{workload} needs a cluster that {offers(missing)}; {cluster} does not",
         )
 
 
@@ -319,7 +324,7 @@ def _check_mutant(mutant: str, cluster: str) -> None:
     try:
         planted = resolve(mutant)
     except MutantError as error:
-        raise PlanError(f"--mutant={mutant}: {error}") from None
+        raise PlanError.about(f"--mutant={mutant}", str(error)) from None
     if planted is None:
         known("mutant", mutant, ALL_MUTANTS)
     elif planted.in_workers and cluster == "docker":
@@ -328,8 +333,9 @@ def _check_mutant(mutant: str, cluster: str) -> None:
             " use --cluster=local or --cluster=simulator"
         )
     elif planted.only_simulated and cluster != SIMULATOR:
-        raise PlanError(
-            f"--mutant={mutant} --cluster={cluster}: only simulated nodes can have this bug; add --cluster=simulator"
+        raise PlanError.about(
+            f"--mutant={mutant} --cluster={cluster}",
+            "only simulated nodes can have this bug; add --cluster=simulator",
         )
 
 
@@ -342,7 +348,8 @@ def _check_cluster(nemesis: str, cluster: str) -> None:
             if suitable_clusters
             else "it works only with --system=…"
         )
-        raise PlanError(
-            f"--nemesis={nemesis} --cluster={cluster}: {nemesis} needs a cluster that {offers(missing)};"
-            f" {cluster} {offers(sorted(capabilities))}; {remedy}"
+        raise PlanError.about(
+            f"--nemesis={nemesis} --cluster={cluster}",
+            f"{nemesis} needs a cluster that {offers(missing)};"
+            f" {cluster} {offers(sorted(capabilities))}; {remedy}",
         )

@@ -127,19 +127,21 @@ class UserSystem(System[Described]):
 
         max_value_bytes = self.description.max_value_bytes
         if not isinstance(max_value_bytes, int):
-            raise PlanError(
-                f"--system={word}: Client.max_value_bytes is {max_value_bytes!r}; expected a whole number"
+            raise PlanError.about(
+                f"--system={word}", f"Client.max_value_bytes is {max_value_bytes!r}; expected a whole number"
             )
         self.max_value_bytes = max_value_bytes
 
         has_replicas = self.description.has_replicas
         if isinstance(has_replicas, str):
-            raise PlanError(f"--system={word}: has_replicas is {has_replicas!r}; expected True or False")
+            raise PlanError.about(
+                f"--system={word}", f"has_replicas is {has_replicas!r}; expected True or False"
+            )
         self.has_replicas = bool(has_replicas)
 
         self.has_sql = self.description.has_sql
         if self.has_sql and (mistake := mistake_in(self.description.Client)):
-            raise PlanError(f"--system={word}: {mistake}")
+            raise PlanError.about(f"--system={word}", mistake)
 
     @property
     def pace(self) -> float:
@@ -209,10 +211,11 @@ class UserSystem(System[Described]):
         if not workloads:
             workloads = [name for name in self.workloads if name in DEFAULT_WORKLOADS] or self.workloads
         if not workloads:
-            raise PlanError(
-                f"--system={self.word}: Client lacks the methods that the built-in workloads need; add them,"
+            raise PlanError.about(
+                f"--system={self.word}",
+                f"Client lacks the methods that the built-in workloads need; add them,"
                 " or name your own workload with"
-                f" --workload=FILE.py:Name{self.description.hint(CLIENT_METHODS)}"
+                f" --workload=FILE.py:Name{self.description.hint(CLIENT_METHODS)}",
             )
         return list(itertools.product(workloads, nemeses))
 
@@ -229,17 +232,17 @@ class UserSystem(System[Described]):
             noun = "nodes" if len(roles) > 1 else "node"
             actual_nodes = f"the system has {len(roles)} {noun}: {', '.join(roles)}"
             if "nodes" not in plan.not_given and plan.nodes != len(roles):
-                raise PlanError(
-                    f"--nodes={plan.nodes} --system={self.word}: {actual_nodes}; leave out --nodes"
+                raise PlanError.about(
+                    f"--nodes={plan.nodes} --system={self.word}", f"{actual_nodes}; leave out --nodes"
                 )
             if len(roles) < min_nodes:
                 raise PlanError(
                     f"--nemesis={','.join(plan.nemeses)} needs {min_nodes} nodes or more, but {actual_nodes}"
                 )
         elif not min_nodes <= plan.nodes <= MOST_OF_A_ROLE:
-            raise PlanError(
-                f"--nodes={plan.nodes} --nemesis={','.join(plan.nemeses)}: expected from {min_nodes} to"
-                f" {MOST_OF_A_ROLE} nodes"
+            raise PlanError.about(
+                f"--nodes={plan.nodes} --nemesis={','.join(plan.nemeses)}",
+                f"expected from {min_nodes} to {MOST_OF_A_ROLE} nodes",
             )
         return roles
 
@@ -247,9 +250,9 @@ class UserSystem(System[Described]):
         """Return the run's network backend, or None if the system provides its own network. Raises PlanError."""
         if plan.ssh is not None:
             if plan.network not in (None, AUTO, SSH):
-                raise PlanError(
-                    f"--network={plan.network} --ssh={plan.ssh}: SSH machines have their own network;"
-                    " give only one of the two flags"
+                raise PlanError.about(
+                    f"--network={plan.network} --ssh={plan.ssh}",
+                    "SSH machines have their own network; give only one of the two flags",
                 )
             machines.check_plan(plan.ssh, self.description, plan.nodes)
             return SSH
@@ -263,7 +266,7 @@ class UserSystem(System[Described]):
         # Use hosts unless something prevents that. In that case "auto" falls back to proxies, and "hosts" is an error.
         obstacle = refusal(self.description) or _why_not_copyable(plan)
         if obstacle and network == HOSTS:
-            raise PlanError(f"--network=hosts --system={self.word}: {obstacle}")
+            raise PlanError.about(f"--network=hosts --system={self.word}", obstacle)
         return PROXIES if obstacle else HOSTS
 
     def check(self, plan: Plan) -> None:
@@ -286,15 +289,16 @@ class UserSystem(System[Described]):
         self._check_faults_supported(plan)
         self._check_aims(plan)
         if plan.client_processes and not getattr(self.word, "loadable", True):
-            raise PlanError(
-                f"--client-processes={plan.client_processes}: other processes cannot load {name_of(self.word)};"
-                " pass a class from the top level of a file"
+            raise PlanError.about(
+                f"--client-processes={plan.client_processes}",
+                f"other processes cannot load {name_of(self.word)};"
+                " pass a class from the top level of a file",
             )
         for option, default in (("cluster", "local"), ("mutant", None), ("attach", False)):
             value = getattr(plan, option)
             if value != default:
-                raise PlanError(
-                    f"--{option}={value} --system={self.word}: only the orchestrator has this option"
+                raise PlanError.about(
+                    f"--{option}={value} --system={self.word}", "only the orchestrator has this option"
                 )
 
         backend = backend_of(self.description, plan.network)
@@ -314,9 +318,9 @@ class UserSystem(System[Described]):
                 condition = " without --network=hosts"
             else:
                 condition = ""
-            raise PlanError(
-                f"--nemesis={name} --system={self.word}: not supported{condition};"
-                f" supported: {', '.join(supported_faults)}"
+            raise PlanError.about(
+                f"--nemesis={name} --system={self.word}",
+                f"not supported{condition}; supported: {', '.join(supported_faults)}",
             )
 
     def check_machine(self, plan: Plan) -> None:
@@ -334,9 +338,10 @@ class UserSystem(System[Described]):
                 # A fault without an aim may hit any node. Only an upgrade keeps to the nodes that have versions.
                 may_hit_role = aim == role or (aim == "" and name != Upgrade.name)
                 if acts_on_processes and may_hit_role:
-                    raise PlanError(
-                        f"--nemesis={fault}: role {role} is External, so this fault cannot hit it;"
-                        f" aim at another role, as in {name}:ROLE"
+                    raise PlanError.about(
+                        f"--nemesis={fault}",
+                        f"role {role} is External, so this fault cannot hit it;"
+                        f" aim at another role, as in {name}:ROLE",
                     )
 
     def _check_workload(self, name: str, plan: Plan) -> None:
@@ -348,9 +353,9 @@ class UserSystem(System[Described]):
         if is_own(name):
             user_workload = load(name, WORKLOAD)
             if not (hasattr(user_workload, "check") or hasattr(user_workload, "model") or plan.checks):
-                raise PlanError(
-                    f"--workload={name}: nothing would judge this workload; give it a method `check`,"
-                    " or a `model`"
+                raise PlanError.about(
+                    f"--workload={name}",
+                    "nothing would judge this workload; give it a method `check`, or a `model`",
                 )
         elif name not in self.workloads:
             # `needs` lists what a workload requires beyond a client's methods. Only the orchestrator offers that.
@@ -360,9 +365,10 @@ class UserSystem(System[Described]):
                 missing_methods = sorted(WORKLOADS[name].methods - self.methods)
                 reason = f"Client has no method {' and no method '.join(missing_methods)}"
             alternatives = ", ".join(self.workloads) or "none; see `crosswind new` for an example"
-            raise PlanError(
-                f"--workload={name} --system={self.word}: not supported, since {reason}; supported: {alternatives}"
-                + self.description.hint(CLIENT_METHODS)
+            raise PlanError.about(
+                f"--workload={name} --system={self.word}",
+                f"not supported, since {reason}; supported: {alternatives}"
+                + self.description.hint(CLIENT_METHODS),
             )
 
     def workload(self, word: str, keys: int | None) -> Workload:
@@ -502,7 +508,7 @@ class UserSystem(System[Described]):
         except LoadError as error:
             raise PlanError(str(error)) from error.__cause__
         except ClusterError as error:
-            raise PlanError(f"--system={self.word}: {error}{self.description.hint()}") from None
+            raise PlanError.about(f"--system={self.word}", f"{error}{self.description.hint()}") from None
 
 
 class _Clients(Clients):

@@ -478,16 +478,11 @@ class Space:
             if self.is_asked(fault):
                 raise refusals[fault]
             too_few = fault in NEMESES and self.system.nemesis(fault).min_nodes > max(self.nodes)
-            self.left_out[fault] = "too few nodes" if too_few else _reason_of(refusals[fault])
+            self.left_out[fault] = "too few nodes" if too_few else refusals[fault].reason
         elif fault not in added_faults:
             # Only targeted faults were added. Record why the other roles cannot be hit.
             for name in sorted(refusals.keys() - {fault, *added_faults}):
-                self._unfit[name] = _reason_of(refusals[name])
-
-
-def _reason_of(refusal: PlanError) -> str:
-    """Return a plan's error message without the option that it begins with."""
-    return str(refusal).split(": ", 1)[-1]
+                self._unfit[name] = refusals[name].reason
 
 
 def _joined(parts: frozenset[str]) -> str:

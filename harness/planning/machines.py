@@ -36,20 +36,20 @@ def named(ssh: str) -> list[Machine]:
     try:
         return machines(ssh)
     except ClusterError as error:
-        raise PlanError(f"--ssh={ssh}: {error}") from None
+        raise PlanError.about(f"--ssh={ssh}", str(error)) from None
 
 
 def check_plan(ssh: str, system: Description, nodes: int) -> None:
     """Raise PlanError if the system cannot run on the machines that `ssh` lists."""
     if not system.is_local:
-        raise PlanError(
-            f"--ssh={ssh}: only a system with `start` or `roles` can run on machines; leave out --ssh"
+        raise PlanError.about(
+            f"--ssh={ssh}", "only a system with `start` or `roles` can run on machines; leave out --ssh"
         )
     if system.external:
         role = next(iter(system.external))
-        raise PlanError(
-            f"--ssh={ssh}: role {role} is External, and faults would not reach it;"
-            " make it a role that Crosswind starts"
+        raise PlanError.about(
+            f"--ssh={ssh}",
+            f"role {role} is External, and faults would not reach it; make it a role that Crosswind starts",
         )
 
     machine_count = len(named(ssh))
@@ -58,7 +58,7 @@ def check_plan(ssh: str, system: Description, nodes: int) -> None:
         can_choose_node_count = not system.parts and system.nodes is None
         if can_choose_node_count:
             remedy += f", or give --nodes={machine_count}"
-        raise PlanError(f"--ssh={ssh}: {nodes} nodes need {nodes} machines; {remedy}")
+        raise PlanError.about(f"--ssh={ssh}", f"{nodes} nodes need {nodes} machines; {remedy}")
 
 
 def check_machines(ssh: str, system: Description, roles: Sequence[str], needs: Collection[str]) -> None:
@@ -78,15 +78,15 @@ def check_machines(ssh: str, system: Description, roles: Sequence[str], needs: C
         try:
             HostClock().run(_survey(unsurveyed, required_names))
         except ClusterError as error:
-            raise PlanError(f"--ssh: {error}") from None
+            raise PlanError.about("--ssh", str(error)) from None
 
     for machine, role in role_of_machine.items():
         if problem := not_installed(machine.name, required(system, role), _SURVEYS[machine].found):
-            raise PlanError(f"--ssh: {problem}")
+            raise PlanError.about("--ssh", problem)
 
     missing_abilities = {machine.name: _SURVEYS[machine].lacks for machine in role_of_machine}
     if problem := refusal(missing_abilities, abilities(system, needs)):
-        raise PlanError(f"--ssh: {problem}")
+        raise PlanError.about("--ssh", problem)
 
 
 def groups(ssh: str, nodes: int, most: int | None = None) -> list[str]:

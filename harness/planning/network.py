@@ -38,8 +38,9 @@ def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> st
     system = Description.of(system)
     if not system.is_local:
         if HOSTS in (given, system.network):
-            raise PlanError(
-                "--network=hosts: only a system with `start` or `roles` can run on hosts; leave out this option"
+            raise PlanError.about(
+                "--network=hosts",
+                "only a system with `start` or `roles` can run on hosts; leave out this option",
             )
         return None
     if given is not None:
@@ -113,8 +114,8 @@ def for_script(system: Any, given: str | None = None) -> str | None:
     is_local = Description.of(system).is_local
     ssh = machines_of_session()
     if given is None and is_local and ssh:
-        raise PlanError(
-            f"--ssh={ssh}: only runs and hunts work on machines, not `start` or `explore`; leave out --ssh"
+        raise PlanError.about(
+            f"--ssh={ssh}", "only runs and hunts work on machines, not `start` or `explore`; leave out --ssh"
         )
     if not given:
         given = of_session() if is_local else None
@@ -126,8 +127,8 @@ def for_script(system: Any, given: str | None = None) -> str | None:
         return PROXIES
 
     if reason := refusal(system):
-        raise PlanError(f"--network=hosts: {reason}")
+        raise PlanError.about("--network=hosts", reason)
     move_test()
     if not has_own_host():
-        raise PlanError(f"--network=hosts: to use this network outside a pytest test, {USE_SHELL}")
+        raise PlanError.about("--network=hosts", f"to use this network outside a pytest test, {USE_SHELL}")
     return HOSTS

@@ -166,8 +166,8 @@ class Plan:
         for fault, (name, aim) in self.aimed_faults.items():
             has_aim = fault != name
             if has_aim and aim not in roles_and_nodes:
-                raise PlanError(
-                    f"--nemesis={fault}: no such role or node; there are: {', '.join(roles_and_nodes)}"
+                raise PlanError.about(
+                    f"--nemesis={fault}", f"no such role or node; there are: {', '.join(roles_and_nodes)}"
                 )
 
     def _check_orchestrator_options(self) -> None:
@@ -182,9 +182,10 @@ class Plan:
             option = "--rate=auto"
         else:
             return
-        raise PlanError(
-            f"{option}: the orchestrator does not have this option. It is the default system;"
-            " name another with --system"
+        raise PlanError.about(
+            option,
+            "the orchestrator does not have this option. It is the default system;"
+            " name another with --system",
         )
 
     def _fill_in_defaults(self) -> None:
@@ -222,7 +223,7 @@ class Plan:
             can_hit_others = len(roles) > 1 and is_aimed(faults[Aimed.parse(pair.second).name])
             if not pair.on and can_hit_others:
                 pair = pair._replace(on=OTHERS)
-            raise PlanError(f"--nemesis={as_given}: {why_not(pair, faults, roles)}")
+            raise PlanError.about(f"--nemesis={as_given}", why_not(pair, faults, roles))
 
     def _check_nemeses(self) -> None:
         """Check that each fault exists, and that the faults can be combined."""
@@ -233,23 +234,23 @@ class Plan:
             known("nemesis", name, NEMESES)
             has_aim = fault != name
             if has_aim and name not in AIMABLE:
-                raise PlanError(
-                    f"--nemesis={fault}: {name} cannot be aimed at a role or node; these faults can:"
-                    f" {', '.join(AIMABLE)}"
+                raise PlanError.about(
+                    f"--nemesis={fault}",
+                    f"{name} cannot be aimed at a role or node; these faults can: {', '.join(AIMABLE)}",
                 )
 
         option = f"--nemesis={','.join(self.nemeses)}"
         user_references = [fault for fault in self.nemeses if is_own(fault)]
         if len(self._user_faults()) < len(user_references):
-            raise PlanError(
-                f"{option}: two faults have the same name; give each a different attribute `name`"
+            raise PlanError.about(
+                option, "two faults have the same name; give each a different attribute `name`"
             )
         # `fault_words` has each fault's name with its aim, such as "kill:api". A smaller set means a duplicate.
         if not self.nemeses or len(self.nemeses) != len(set(self.fault_words)):
-            raise PlanError(f"{option}: name one nemesis or several different ones")
+            raise PlanError.about(option, "name one nemesis or several different ones")
         if "none" in self.nemeses and len(self.nemeses) > 1:
-            raise PlanError(
-                f"{option}: 'none' cannot be combined with another nemesis; remove 'none' or the others"
+            raise PlanError.about(
+                option, "'none' cannot be combined with another nemesis; remove 'none' or the others"
             )
 
     def _adopt_schedule(self, schedule: Path) -> None:
@@ -272,7 +273,7 @@ class Plan:
             if self.cluster == "local" and self.ssh is None and "clock" in self.needs:
                 check_clocks()
         except ClusterError as error:
-            raise PlanError(f"--nemesis={','.join(self.nemeses)}: {error}") from None
+            raise PlanError.about(f"--nemesis={','.join(self.nemeses)}", str(error)) from None
 
     def _check_numbers(self) -> None:
         for name, value, minimum, maximum in (
@@ -284,8 +285,8 @@ class Plan:
             ("stretch", self.stretch, 1, 100),
         ):
             if not minimum <= value <= maximum:
-                raise PlanError(
-                    f"--{name}={_format_value(value)}: expected a number from {minimum} to {maximum}"
+                raise PlanError.about(
+                    f"--{name}={_format_value(value)}", f"expected a number from {minimum} to {maximum}"
                 )
 
     @property
@@ -297,9 +298,10 @@ class Plan:
 
     def _check_background_maintenance(self) -> None:
         if self.background_maintenance and not self.subject.background_actions:
-            raise PlanError(
-                "--background-maintenance: the system has no action for it;"
-                " list a method in `maintenance` that takes neither `restart` nor both `leader` and `node`"
+            raise PlanError.about(
+                "--background-maintenance",
+                "the system has no action for it;"
+                " list a method in `maintenance` that takes neither `restart` nor both `leader` and `node`",
             )
 
     def _check_sql_variations(self) -> None:
@@ -307,8 +309,8 @@ class Plan:
         if self.sql_variations is None:
             return
         if not self.subject.has_sql:
-            raise PlanError(
-                "--sql-variations: only a Client that extends crosswind.SqlClient has this option"
+            raise PlanError.about(
+                "--sql-variations", "only a Client that extends crosswind.SqlClient has this option"
             )
         names = variations.parsed(",".join(split_names(self.sql_variations)))
         for name in names:
@@ -330,13 +332,14 @@ class Plan:
             option = f"--{_option_name(name)}={_format_value(value)}"
             if not (isinstance(value, number_type) and minimum <= cast(float, value) <= maximum):
                 expected = "a whole number" if number_type is int else "a number"
-                raise PlanError(f"{option}: expected {expected} from {minimum} to {maximum}")
+                raise PlanError.about(option, f"expected {expected} from {minimum} to {maximum}")
             if self.system == ORCHESTRATOR:
-                raise PlanError(f"{option}: only a --system with a Client has this option")
+                raise PlanError.about(option, "only a --system with a Client has this option")
             if not shapes.applies(name, self.workloads):
                 suitable = ", ".join(workload for workload in WORKLOADS if shapes.applies(name, [workload]))
-                raise PlanError(
-                    f"{option} --workload={self.workload}: only these workloads have this option: {suitable}"
+                raise PlanError.about(
+                    f"{option} --workload={self.workload}",
+                    f"only these workloads have this option: {suitable}",
                 )
 
     def _check_shared_run(self) -> None:
@@ -345,9 +348,10 @@ class Plan:
         if workload_count <= 1:
             return
         if self.system == ORCHESTRATOR:
-            raise PlanError(
-                f"--workload={self.workload}: the orchestrator takes only one workload per run;"
-                f" for separate runs, use --workload={','.join(self.workloads)}"
+            raise PlanError.about(
+                f"--workload={self.workload}",
+                f"the orchestrator takes only one workload per run;"
+                f" for separate runs, use --workload={','.join(self.workloads)}",
             )
         self._set("concurrency", max(self.concurrency, workload_count * shapes.CLIENTS_A_WORKLOAD))
 
@@ -407,7 +411,7 @@ class Plan:
         try:
             return () if self.schedule is None else read(Path(self.schedule), self._user_faults())
         except ScheduleError as error:
-            raise PlanError(f"--schedule: {error}") from None
+            raise PlanError.about("--schedule", str(error)) from None
 
     @property
     def subject(self) -> Planner:
@@ -613,12 +617,12 @@ class Planner(Protocol):
     def network(self, plan: Plan) -> str | None:
         """Return the kind of network ("hosts", "proxies" or "ssh"), or None if it is fixed. Raises PlanError."""
         if plan.ssh is not None:
-            raise PlanError(
-                f"--ssh={plan.ssh}: the orchestrator runs only on this machine; name a system with --system"
+            raise PlanError.about(
+                f"--ssh={plan.ssh}", "the orchestrator runs only on this machine; name a system with --system"
             )
         if plan.network not in (None, "auto", "proxies"):
-            raise PlanError(
-                f"--network={plan.network}: only a system with `start` or `roles` has this option"
+            raise PlanError.about(
+                f"--network={plan.network}", "only a system with `start` or `roles` has this option"
             )
         return None
 
@@ -661,9 +665,10 @@ def _load_user_fault(reference: str) -> _UserFault:
         raise PlanError(str(error)) from None
 
     if fault.name in NEMESES or not re.fullmatch(r"[\w -]+", fault.name):
-        raise PlanError(
-            f"--nemesis={reference}: the name {fault.name!r} belongs to a built-in fault or is invalid;"
-            " give the fault another `name` of letters, digits, spaces, - and _"
+        raise PlanError.about(
+            f"--nemesis={reference}",
+            f"the name {fault.name!r} belongs to a built-in fault or is invalid;"
+            " give the fault another `name` of letters, digits, spaces, - and _",
         )
     aim = getattr(user_object, "aim", "")
     return _UserFault(fault, f"{fault.name}:{aim}" if aim else fault.name)

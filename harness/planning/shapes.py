@@ -33,12 +33,13 @@ def check_names(names: Sequence[str]) -> None:
         if not is_own(name):
             known("workload", name, WORKLOADS)
         elif len(names) > 1:
-            raise PlanError(
-                f"{option}: your own workload cannot share a run, since it may use the data of the others;"
-                f" to run each workload separately, use --workload={','.join(names)}"
+            raise PlanError.about(
+                option,
+                f"your own workload cannot share a run, since it may use the data of the others;"
+                f" to run each workload separately, use --workload={','.join(names)}",
             )
     if len(set(names)) < len(names):
-        raise PlanError(f"{option}: name each workload once")
+        raise PlanError.about(option, "name each workload once")
 
 
 def applies(field: str, names: Sequence[str]) -> bool:
