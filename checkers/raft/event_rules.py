@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Protocol
 
 from crosswind.checkers.raft.state import State
 
@@ -49,6 +49,14 @@ class ObservedNode:
         self.first_held[index] = min(term, self.first_held.get(index, term))
 
 
+class _Report(Protocol):
+    """A function that reports a violation; see `Watchdog.object`."""
+
+    def __call__(
+        self, kind: str, message: str, time_ns: int, node: str, *, is_sentence: bool = False
+    ) -> None: ...
+
+
 class EventRules:
     """Checks each event against all earlier ones, and keeps what they show of the cluster.
 
@@ -65,7 +73,7 @@ class EventRules:
         nodes: Sequence[str],
         term_at: Callable[[str, int], int | None],
         terms: Callable[[str], list[int | None]],
-        report: Callable[[str, str, int, str], None],
+        report: _Report,
         on_commit: Callable[[], None],
     ) -> None:
         self._report = report
@@ -414,7 +422,7 @@ class EventRules:
                 )
             else:
                 message = f"its state after entry {index} has term {term}; another node's has {other_term}"
-            self._report("state-differs", message, time_ns, node)
+            self._report("state-differs", message, time_ns, node, is_sentence=True)
 
     def _check_outcome(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         """Check the outcome that a node reports for an entry that no other node has applied yet."""

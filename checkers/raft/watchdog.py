@@ -186,12 +186,12 @@ class Watchdog:
             message = (
                 f"its new log begins after entry {base} of term {record.base_term}, which was not committed"
             )
-            self.object("log-mismatch", message, time_ns, node)
+            self.object("log-mismatch", message, time_ns, node, is_sentence=True)
         elif disk[base - 1 : base] == [record.base_term] and len(disk) - base != len(record.entries):
             new_count = len(record.entries)
             old_count = len(disk) - base
             message = f"its new log has {new_count} entries after entry {base}; the old one had {old_count}"
-            self.object("entries-lost", message, time_ns, node)
+            self.object("entries-lost", message, time_ns, node, is_sentence=True)
 
     def _record_term_and_vote(self, node: str, time_ns: int, state: Any) -> None:
         """Record the term and vote that a node has just synced to disk, and check that neither went backwards."""
@@ -220,7 +220,7 @@ class Watchdog:
                 self._snapshot_state.apply(entry_index, kind, command)
             if difference := self._snapshot_state.difference(data):
                 message = f"its snapshot up to entry {index} is wrong: {difference}"
-                self.object("state-differs", message, time_ns, node)
+                self.object("state-differs", message, time_ns, node, is_sentence=True)
         if index < observed.snapshot_index:
             message = f"replaces its snapshot up to entry {observed.snapshot_index} by one up to {index}"
             self.object("snapshot-fell", message, time_ns, node)
@@ -358,7 +358,11 @@ class Watchdog:
         difference = self.state.difference(data) if index == self.state.index else ""
         if difference:
             self.object(
-                "state-differs", f"its state after entry {index} is wrong: {difference}", time_ns, node
+                "state-differs",
+                f"its state after entry {index} is wrong: {difference}",
+                time_ns,
+                node,
+                is_sentence=True,
             )
         else:
             self._events.check_state(node, time_ns, index, (term, digest))
@@ -462,14 +466,17 @@ class Watchdog:
         """Report a node that stopped itself, since it reached an impossible state."""
         self.object("node-died", f"stopped itself: {why}", time_ns, node)
 
-    def object(self, kind: str, message: str, time_ns: int, node: str = "") -> None:
-        """Report a violation. Other parts of the simulator call this too."""
+    def object(
+        self, kind: str, message: str, time_ns: int, node: str = "", *, is_sentence: bool = False
+    ) -> None:
+        """Report a violation. Other parts of the simulator call this too.
+
+        message:     goes on from the node's name, as in "cp-aws-1 voted for …"
+        is_sentence: whether the message has a subject of its own instead, as in "cp-aws-1: its snapshot is wrong"
+        """
         text = message
         if node:
-            # Most messages go on from the node's name, as in "cp-aws-1 voted for …". A whole sentence gets a colon.
-            is_sentence = message.startswith(("its ", "a ", "as "))
-            colon = ":" if is_sentence else ""
-            text = f"{node}{colon} {message.removeprefix('it ')}"
+            text = f"{node}: {message}" if is_sentence else f"{node} {message}"
         self.violations.append(Violation(kind, text, time_ns, node))
         if self.on_violation is not None:
             self.on_violation()

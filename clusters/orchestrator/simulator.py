@@ -317,7 +317,7 @@ class SimCluster(Harms):
             # A real node exits with code 3 if it cannot use its log.
             self.exits.append({"node": name, "time_ns": self.loop.now_ns, "code": 3, "why": str(error)})
             if self.watching is not None:
-                message = f"it does not start, though nothing damaged its log: {error}"
+                message = f"does not start, though nothing damaged its log: {error}"
                 self.watching.object("log-refused", message, self.loop.now_ns, name)
             return
         self.starts[name] = self.starts.get(name, 0) + 1

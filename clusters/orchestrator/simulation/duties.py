@@ -203,6 +203,7 @@ class Duties:
                     f"as the leader it removed entries {follower.installing_index + 1} to {log.base_index}"
                     " from its log,"
                     f" though {peer} installs the snapshot up to entry {follower.installing_index} and needs them next",
+                    is_sentence=True,
                 )
 
         # Check that the log was shortened. This is skipped while a follower is behind, because it may need old entries.
@@ -379,6 +380,7 @@ class Duties:
                 "commit-late",
                 f"as the leader it did not commit entry {committable}, though {quorum} of {len(durable_indices)} nodes"
                 " have it on disk (Raft, 5.3)",
+                is_sentence=True,
             )
 
     def _check_behind(self, core: RaftNode, peer: str, follower: _Follower) -> None:
@@ -389,6 +391,7 @@ class Duties:
                 "left-behind",
                 f"as the leader it sent {peer} neither entries nor a snapshot for {_seconds(waited_ns)}, though {peer}"
                 f" answers and lacks entries {follower.acknowledged + 1} to {core.commit_index}",
+                is_sentence=True,
             )
 
     def _check_silence(self, peer: str, follower: _Follower, now_ns: int) -> None:
@@ -398,6 +401,7 @@ class Duties:
                 "silent-leader",
                 f"as the leader it sent nothing to {peer} for {_seconds(silent_ns)}; followers start an election after"
                 f" {_seconds(self._election_min_ns)} (Raft, 5.2)",
+                is_sentence=True,
             )
 
     def _check_snapshots(self, peer: str, follower: _Follower, index: int) -> None:
@@ -409,7 +413,7 @@ class Duties:
             excess = (
                 f"the snapshot up to entry {index}, though {peer} has acknowledged {follower.acknowledged}"
             )
-            self._report("sent-too-much", f"as the leader it sent {peer} {excess}")
+            self._report("sent-too-much", f"as the leader it sent {peer} {excess}", is_sentence=True)
         if not follower.installing_index:
             follower.installing_index = index
 
@@ -421,6 +425,7 @@ class Duties:
             self._report(
                 "message-storm",
                 f"as the leader it sent {peer} the snapshot up to entry {index} {len(recent)} times within a second",
+                is_sentence=True,
             )
 
     def _check_entries(self, core: RaftNode, peer: str, follower: _Follower, message: AppendEntries) -> None:
@@ -446,7 +451,7 @@ class Duties:
                 f" {config.max_batch_entries} entries and {config.max_batch_bytes} bytes"
             )
         if excess is not None:
-            self._report("sent-too-much", f"as the leader it sent {peer} {excess}")
+            self._report("sent-too-much", f"as the leader it sent {peer} {excess}", is_sentence=True)
         follower.sent_index = max(follower.sent_index, entries[-1].index)
 
     def _check_pre_vote_reply(self, candidate: str, message: RequestVoteReply) -> None:
@@ -490,13 +495,15 @@ class Duties:
             message = (
                 f"as the leader it did not tell the state machine for {_seconds(passed_ns)} that time passes"
             )
-            self._report("wrong-ticks", message)
+            self._report("wrong-ticks", message, is_sentence=True)
 
-    def _report(self, kind: str, message: str) -> None:
+    def _report(self, kind: str, message: str, *, is_sentence: bool = False) -> None:
         """Report a violation. Most violations persist, so each kind is reported only once for each boot."""
         if kind not in self._reported_kinds:
             self._reported_kinds.add(kind)
-            self._watching.object(kind, message, self._node.loop.now_ns, self._node.name)
+            self._watching.object(
+                kind, message, self._node.loop.now_ns, self._node.name, is_sentence=is_sentence
+            )
 
 
 def _seconds(ns: int) -> str:

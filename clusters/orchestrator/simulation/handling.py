@@ -108,7 +108,7 @@ class Handling:
         term = core.current_term
         # A newer term must be adopted, except that of a pre-vote, which no node may have entered yet.
         if message.term > term and not _is_hypothetical(message):
-            self._report("term-ignored", f"it stays in term {term} after a message of term {message.term}")
+            self._report("term-ignored", f"stays in term {term} after a message of term {message.term}")
 
         state_before = self._state_before_stale_message
         obeyed_stale_message = state_before is not None and state_before != _protected_state(core, src)
@@ -119,11 +119,12 @@ class Handling:
             self._report(
                 "old-message-obeyed",
                 f"a message of term {message.term} from {src} changes its state, though it is in term {term}",
+                is_sentence=True,
             )
         elif moved_election and not _has_voted(core, src, message):
             self._report(
                 "election-postponed",
-                f"it waits longer for its next election after it refused to vote for {src}; only its leader, or"
+                f"waits longer for its next election after it refused to vote for {src}; only its leader, or"
                 " a vote that it grants, may postpone it (Raft, 5.2)",
             )
 
@@ -147,7 +148,7 @@ class Handling:
             if message.round > heard_round:
                 self._report(
                     "round-differs",
-                    f"it confirms read round {message.round} to {to} in term {message.term}, in which it has"
+                    f"confirms read round {message.round} to {to} in term {message.term}, in which it has"
                     f" heard only of {heard_round}",
                 )
         elif isinstance(message, RequestVoteReply) and message.pre_vote and message.vote_granted:
@@ -156,7 +157,7 @@ class Handling:
             if self._must_refuse_pre_vote.get((to, message.term), False):
                 self._report(
                     "needless-pre-vote",
-                    f"it supports an election of {to} in term {message.term}, though it heard from a leader"
+                    f"supports an election of {to} in term {message.term}, though it heard from a leader"
                     " less than its shortest election timeout ago",
                 )
 
@@ -171,7 +172,7 @@ class Handling:
         if confirming_count < self._quorum:
             self._report(
                 "read-unconfirmed",
-                f"it answers a read, though only {confirming_count} of {len(self._node.nodes)} nodes have"
+                f"answers a read, though only {confirming_count} of {len(self._node.nodes)} nodes have"
                 " confirmed since the read began that it leads",
             )
 
@@ -200,16 +201,17 @@ class Handling:
                 f"as the leader it takes {follower} to have {match_index} entries,"
                 f" after it knew of {previous_index}"
             )
-            self._report("match-fell", message)
+            self._report("match-fell", message, is_sentence=True)
         elif match_index > acknowledged:
             self._report(
                 "match-unheard",
                 f"as the leader of term {tenure.term} it takes {follower} to have its entries up to {match_index}, but"
                 f" {follower} has acknowledged only {acknowledged} in that term",
+                is_sentence=True,
             )
 
-    def _report(self, kind: str, message: str) -> None:
-        self._watching.object(kind, message, self._node.loop.now_ns, self._node.name)
+    def _report(self, kind: str, message: str, *, is_sentence: bool = False) -> None:
+        self._watching.object(kind, message, self._node.loop.now_ns, self._node.name, is_sentence=is_sentence)
 
 
 def _protected_state(core: RaftNode, src: str) -> tuple[object, ...]:

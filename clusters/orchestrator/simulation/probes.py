@@ -150,7 +150,7 @@ class Probes:
             return
         if core.state is State.LEADER and core.log.last_term != core.current_term:
             message = (
-                f"it leads term {core.current_term} without an entry of that term; until it has one, it can"
+                f"leads term {core.current_term} without an entry of that term; until it has one, it can"
                 " neither commit earlier entries nor answer reads (Raft, 8)"
             )
             self._watching.object("no-own-entry", message, self._node.loop.now_ns, self._node.name)
