@@ -64,8 +64,13 @@ class Jobs(Workload):
         self._recent: deque[str] = deque(maxlen=RECENT_JOBS)
         # The jobs that may be waiting or running. It is a dict, because the order of a set depends on the process.
         self._open: dict[str, None] = {}
+        # The jobs that clients have just seen to end. An output is most likely to be wrong at that moment.
+        self._just_ended: deque[str] = deque()
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
+        if self._just_ended:
+            return "output", {"job": self._just_ended.popleft()}
+
         choice = rng.random()
         if not reads_only:
             if choice < REPEATS and self._recent:
@@ -98,6 +103,8 @@ class Jobs(Workload):
         job = value["job"]
         if f == "state":
             state = _parse_state(await client.state(job))
+            if state in ENDED and job in self._open:
+                self._just_ended.append(job)
             if state is None or state in ENDED:
                 self._open.pop(job, None)
             return value | {"state": state}

@@ -92,8 +92,8 @@ def _wrong_records(job: Job) -> Iterator[Anomaly]:
             if earlier is None:
                 submission = next(call for call in job.submissions if call.type != "fail")
                 message = (
-                    f"{_name(submission.invoke)} gave {job.name} the records {job.records},"
-                    f" but {_name_with_asker(read)} {difference}"
+                    f"{_name_with_asker(read)} of {job.name} {difference};"
+                    f" {_name(submission.invoke)} gave it {job.records}"
                 )
                 yield _anomaly(kind, message, read, submission)
             else:
@@ -160,8 +160,8 @@ def _stuck_job(job: Job, healed_ns: float) -> Iterator[Anomaly]:
         if waited_s and read.invoke.time_ns - waited_s * 1e9 >= healed_ns:
             submission = next(call for call in job.submissions if call.type != "fail")
             message = (
-                f"{job.name} from {_name(submission.invoke)} never ended: with no fault active, clients waited"
-                f" {waited_s:g} s (catch_up_s), and then {_saw(job, read)}"
+                f"{job.name} of {_name(submission.invoke)} never ended: {_name(read.invoke)} found it"
+                f" {read.state}, after {waited_s:g} s without faults (catch_up_s)"
             )
             yield _anomaly("stuck-job", message, read, submission)
 

@@ -37,6 +37,9 @@ def lookalikes(history: History) -> Iterator[str]:
     written = dict.fromkeys(_scalars(_distinct_values(calls, calls.rows, keyed)))
     written_by_appearance = {_appearance(value): value for _, value in written}
     for row in _successful_rows(calls):
+        # The attempts of a job hold no written data, but a task may be named after its record.
+        if calls.table[row].f == "attempts":
+            continue
         result = _without_key(values[calls.ends[row]], keyed)
         for value_type, value in _scalars(result):
             if (value_type, value) in written:
