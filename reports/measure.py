@@ -24,6 +24,7 @@ from crosswind.checkers.runs.progress import has_leaders
 from crosswind.checkers.shared import part_of
 from crosswind.checkers.verdict import Verdict
 from crosswind.reports import words
+from crosswind.reports.attempts import AttemptSpan, attempt_spans
 from crosswind.reports.listed import listed_calls
 
 # The time axis of a run without any evidence.
@@ -81,6 +82,13 @@ class Measured:
     def events(self) -> list[dict[str, Any]]:
         """Return every node's events in order of time."""
         return all_events(self.history)
+
+    @cached_property
+    def attempts(self) -> list[AttemptSpan]:
+        """Return the attempts of the jobs' tasks; an empty list if the run has other workloads."""
+        # This test saves a pass over the whole history, which is slow for a long run.
+        has_attempts = any(f.rpartition("/")[2] == "attempts" for f in self.table.functions("ok"))
+        return attempt_spans(self.history) if has_attempts else []
 
     @property
     def nodes(self) -> list[str]:

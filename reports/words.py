@@ -189,6 +189,9 @@ def _describe_built_in_call(call: Call) -> str:
     if isinstance(value, list) and value and isinstance(value[0], list) and all(map(_is_micro, value)):
         return _describe_transaction(result or value)
 
+    if isinstance(value, dict) and "job" in value:
+        return _describe_job_call(function, value, result)
+
     # A completion that only repeats the invocation's value adds nothing.
     if result == value:
         result = None
@@ -203,6 +206,19 @@ def _describe_built_in_call(call: Call) -> str:
             return _describe_keyed_call(call, first, second, result)
     request = function if value is None else f"{function} {_compact(value)}"
     return request if result is None else f"{request} → {_compact(result)}"
+
+
+def _describe_job_call(function: str, value: dict[str, Any], result: Any) -> str:
+    """Describe an operation on a job, such as "submit j7 [700, 701]" or "state j7 → running"."""
+    request = f"{function} {_compact(value['job'])}"
+    if "records" in value:
+        request += f" {_compact(value['records'])}"
+    if value.get("fails"):
+        request += ", meant to fail"
+    if not isinstance(result, dict):
+        return request if result is None else f"{request} → {_compact(result)}"
+    answers = [_compact(answer) for name, answer in result.items() if name not in value]
+    return f"{request} → {', '.join(answers)}" if answers else request
 
 
 def _describe_transaction(micro_ops: Sequence[Any]) -> str:

@@ -126,6 +126,9 @@ LEGEND = (
     ("touched", "node hit by a fault"),
     ("worker online", "worker online"),
     ("worker offline", "worker offline"),
+    ("attempt", "a task's only attempt"),
+    ("attempt repeated", "attempt that was repeated"),
+    ("attempt last", "last of several attempts"),
 )
 _WORST_FIRST = (Validity.NO, Validity.UNKNOWN, Validity.VACUOUS, Validity.YES)
 

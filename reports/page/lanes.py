@@ -1,4 +1,4 @@
-"""A timeline chart of the cluster, which shows the faults, the nodes' roles and the workers."""
+"""A timeline chart of the cluster, which shows the faults, the nodes' roles, the workers and their tasks."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from markupsafe import Markup
 
 from crosswind.checkers.history import FaultWindow
+from crosswind.reports.attempts import AttemptSpan, in_rows
 from crosswind.reports.measure import Measured, phases
 from crosswind.reports.page.svg import TimeScale, clipped, element, join, plot
 from crosswind.reports.spans import (
@@ -31,6 +32,9 @@ GUTTER_WIDTH = 148
 CHARACTERS_A_PERCENT = 1.15
 _CHARACTERS_A_PERCENT_OF_BAR = 1.4
 _PIXELS_A_PERCENT = 9
+# Each bar adds about 300 bytes to the page.
+MAX_ATTEMPTS = 1500
+_ATTEMPT_ROW_HEIGHT = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,10 +73,11 @@ class Chart:
 def cluster_chart(
     measured: Measured, marks: Sequence[Mark], scale: TimeScale, *, workers: bool = True
 ) -> Chart | None:
-    """Draw fault lanes, then a lane per node, then one per worker; None if there is nothing to show."""
+    """Draw fault lanes, then a lane per node, then one per worker and its tasks; None if there is nothing to show."""
     groups = [_fault_lanes(measured, scale), _node_lanes(measured, scale)]
     if workers:
         groups.append(_worker_lanes(measured, scale))
+    groups.append(_attempt_lanes(measured, scale))
     if not any(groups):
         return None
 
@@ -300,6 +305,52 @@ def _worker_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
         ]
         lanes.append(Lane(worker, 18, join(bars), "worker"))
     return lanes
+
+
+def _attempt_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
+    """Return a lane with the attempts of each worker. Of very many, those of repeated tasks are drawn first."""
+    visible = [span for span in measured.attempts if scale.overlaps(span.start_ns, span.end_ns)]
+    drawn = sorted(visible, key=lambda span: span.total == 1)[:MAX_ATTEMPTS]
+    drawn.sort(key=lambda span: span.start_ns)
+
+    lanes = []
+    for worker in sorted({span.worker for span in drawn}):
+        rows = in_rows([span for span in drawn if span.worker == worker])
+        bars = [
+            _attempt_bar(measured, scale, span, row_number * _ATTEMPT_ROW_HEIGHT)
+            for row_number, row in enumerate(rows)
+            for span in row
+        ]
+        bottom = len(rows) * _ATTEMPT_ROW_HEIGHT
+        bars += [
+            _bar(scale, span, (bottom, bottom + 3), "touched", title)
+            for span, title in _with_tooltips(measured, worker, fault_spans(measured, worker), " by a fault")
+        ]
+        lanes.append(Lane(f"tasks: {worker}", bottom + 10, join(bars), "worker"))
+
+    if len(drawn) < len(visible):
+        note = (
+            f"{len(visible) - len(drawn):,} more attempts are not drawn; the operations `attempts` list them"
+        )
+        lanes.append(Lane("", 18, element("text", note, y=12, class_="tick"), "worker"))
+    return lanes
+
+
+def _attempt_bar(measured: Measured, scale: TimeScale, attempt: AttemptSpan, top: int) -> Markup:
+    title = (
+        f"{attempt.job}, task {attempt.task}, attempt {attempt.number} of {attempt.total} on {attempt.worker}"
+    )
+    title += f", {between(measured, attempt.start_ns, attempt.end_ns)}"
+    if attempt.outcome:
+        title += f": {attempt.outcome}"
+
+    class_ = "attempt"
+    if attempt.number < attempt.total:
+        class_ = "attempt repeated"
+    elif attempt.number > 1:
+        class_ = "attempt last"
+    span = Span(attempt.start_ns, attempt.end_ns, "attempt")
+    return _bar(scale, span, (top + 1, top + _ATTEMPT_ROW_HEIGHT - 1), class_, title, label=attempt.job)
 
 
 def _with_tooltips(measured: Measured, name: str, spans: Sequence[Span], why: str) -> list[tuple[Span, str]]:
