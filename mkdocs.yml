@@ -54,6 +54,7 @@ nav:
       - docs/applications.md
       - docs/races.md
       - docs/your-system.md
+      - docs/jobs-workload.md
       - docs/your-history.md
   - How-to:
       - docs/ci.md
