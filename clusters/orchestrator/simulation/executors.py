@@ -32,6 +32,9 @@ STRAGGLER_EVERY = 25
 STRAGGLER_MS = (1000, 4000)
 # One in so many uploads ends with an error. Half of these have stored their object all the same.
 FAILED_UPLOAD_EVERY = 40
+# After one in so many uploads the whole worker stalls, as when it swaps, and often for longer than its lease.
+STALL_EVERY = 40
+STALL_MS = (1000, 3000)
 
 
 class SimExecutor:
@@ -48,48 +51,65 @@ class SimExecutor:
         bucket: SimBucket,
         draws: Draws,
     ) -> None:
-        self._awake = asyncio.Event()
-        self._awake.set()
+        self._gate = _Gate()
         pausable: dict[str, Any] = {
-            node: _PausableConversation(conversation, self._awake)
+            node: _PausableConversation(conversation, self._gate)
             for node, conversation in conversations.items()
         }
         addresses = {node: node for node in conversations}
         leader = WorkClient(addresses, cluster_id=cluster_id, converse=lambda node, _: pausable[node])
-        self._children = _SimChildren(bucket, draws, self._awake)
+        self._children = _SimChildren(bucket, draws, self._gate)
         self._task = asyncio.create_task(Executor(worker, leader, self._children, accepts_code=False).run())
 
     def pause(self) -> None:
         """Hold back all that the worker does. It keeps its attempt, and goes on with it after `resume`."""
-        self._awake.clear()
+        self._gate.is_open.clear()
 
     def resume(self) -> None:
-        self._awake.set()
+        self._gate.is_open.set()
 
     def kill(self) -> None:
         self._task.cancel()
         self._children.end_child()
 
 
+class _Gate:
+    """What a worker passes before and after each of its steps. It holds the worker during a pause or a stall."""
+
+    def __init__(self) -> None:
+        self.is_open = asyncio.Event()
+        self.is_open.set()
+        self._now_s = asyncio.get_running_loop().time
+        self._stalled_until_s = 0.0
+
+    def stall(self, seconds: float) -> None:
+        self._stalled_until_s = self._now_s() + seconds
+
+    async def wait(self) -> None:
+        if self._now_s() < self._stalled_until_s:
+            await asyncio.sleep(self._stalled_until_s - self._now_s())
+        await self.is_open.wait()
+
+
 class _PausableConversation:
-    def __init__(self, conversation: SimConversation, awake: asyncio.Event) -> None:
+    def __init__(self, conversation: SimConversation, gate: _Gate) -> None:
         self._conversation = conversation
-        self._awake = awake
+        self._gate = gate
 
     async def ask(self, method: str, message: Any, timeout_s: float) -> Any:
-        await self._awake.wait()
+        await self._gate.wait()
         response = await self._conversation.ask(method, message, timeout_s)
-        await self._awake.wait()
+        await self._gate.wait()
         return response
 
 
 class _SimChildren(Children):
     """Runs each attempt as a task of the virtual loop."""
 
-    def __init__(self, bucket: SimBucket, draws: Draws, awake: asyncio.Event) -> None:
+    def __init__(self, bucket: SimBucket, draws: Draws, gate: _Gate) -> None:
         self._bucket = bucket
         self._draws = draws
-        self._awake = awake
+        self._gate = gate
         self._child: asyncio.Task[None] | None = None
 
     async def run(self, assignment: pb.Assignment) -> Outcome:
@@ -101,7 +121,9 @@ class _SimChildren(Children):
 
     async def discard(self, assignment: pb.Assignment) -> None:
         await self._take(STORE_MS)
-        self._bucket.remove(info.key for info in self._bucket.objects(assignment.attempt_prefix))
+        # The real worker only tries, and the store that has failed the attempt often fails this too.
+        if self._draws.below(2):
+            self._bucket.remove(info.key for info in self._bucket.objects(assignment.attempt_prefix))
 
     async def wait(self) -> None:
         if self._child is not None:
@@ -140,11 +162,13 @@ class _SimChildren(Children):
         is_confirmed = self._draws.below(FAILED_UPLOAD_EVERY) != 0
         if is_confirmed or self._draws.below(2):
             change()
+        if self._draws.below(STALL_EVERY) == 0:
+            self._gate.stall(self._draws.between(*STALL_MS) / 1000)
         return is_confirmed
 
     async def _take(self, range_ms: tuple[int, int]) -> None:
         await asyncio.sleep(self._draws.between(*range_ms) / 1000)
-        await self._awake.wait()
+        await self._gate.wait()
 
 
 class _Notes:
