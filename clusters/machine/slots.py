@@ -67,7 +67,10 @@ def attach() -> Slot:
     """Lease the slot of `make sim-up`. Raises ClusterError if another run is attached to it."""
     slot = lease_number(SIM_UP)
     if slot is None:
-        raise ClusterError("another run is attached to the cluster of `make sim-up`; wait until it has ended")
+        raise ClusterError(
+            "another run is attached to the cluster of `make sim-up`; wait until it has ended, or end faults that"
+            " were injected by hand with `crosswind cluster heal`"
+        )
     return slot
 
 

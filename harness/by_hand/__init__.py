@@ -7,4 +7,7 @@ finding.py        chooses between those two
 client.py         sends requests to the leader
 jobs/             submits and reads MapReduce jobs
 status.py         asks every node for its state
+faults.py         injects faults, and proves them
+fault_server.py   carries requests for faults to the process that keeps them
+container_faults.py  is that process for the cluster in containers
 """

@@ -21,8 +21,12 @@ from dataclasses import asdict
 from pathlib import Path
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.machine.process_tree import process_state
 from crosswind.clusters.orchestrator import launch, object_store
 from crosswind.clusters.orchestrator.local import LocalCluster
+from crosswind.harness.by_hand import fault_server
+from crosswind.harness.by_hand.faults import Faults
 from crosswind.harness.by_hand.location import Location, NodeAddress, StoreAccess
 from crosswind.system.orchestrator import certificates
 from crosswind.system.orchestrator.object_client import BUCKET
@@ -34,6 +38,35 @@ _CERTIFICATES = "certificates"
 _NODES = "nodes"
 # This file also marks the directory as a cluster's, whose data --reset may remove.
 _GITIGNORE = "# The data and the keys of `crosswind cluster up`.\n*\n"
+
+
+class UsersCluster(LocalCluster):
+    """A local cluster whose processes a user may also pause or end with `kill`, as with `docker stop`."""
+
+    def __init__(self, directory: Path) -> None:
+        variables = {"TLS_DIR": str(directory / _CERTIFICATES), "EVENT_LOG": "recent"}
+        super().__init__(random.randrange(2**31), data_dir=directory / _NODES, store=True, env=variables)
+        # A node opens only the log of its own cluster, so the id must not depend on the seed.
+        self.cluster_id = CLUSTER_ID
+        self._pids: dict[str, int] = {}
+
+    async def process_states(self) -> dict[str, str]:
+        """Return {process: "running", "paused" or "down"}."""
+        running_names = (await self._ask("running"))["names"]
+        states = dict.fromkeys(self._pids, "down")
+        for name, pid in self._pids.items():
+            if name in running_names:
+                states[name] = "paused" if process_state(pid) == "T" else "running"
+        return states
+
+    async def _start_node(self, name: str) -> Facts:
+        report = await super()._start_node(name)
+        self._pids[name] = report["pid"]
+        return report
+
+    def _may_end(self, node: str) -> bool:
+        """Return whether a process may exit without ending the whole cluster. That holds once the cluster is up."""
+        return self._has_started
 
 
 def default_directory() -> Path:
@@ -76,16 +109,12 @@ async def running(directory: Path, *, reset: bool = False) -> AsyncIterator[Loca
             raise ClusterError(str(error)) from None
         (directory / _CERTIFICATES / "client" / "tls.key").chmod(0o600)
 
-        variables = {"TLS_DIR": str(directory / _CERTIFICATES), "EVENT_LOG": "recent"}
-        cluster = LocalCluster(
-            random.randrange(2**31), data_dir=directory / _NODES, store=True, env=variables
-        )
-        # A node opens only the log of its own cluster, so the id must not depend on the seed.
-        cluster.cluster_id = CLUSTER_ID
+        cluster = UsersCluster(directory)
         await cluster.start()
         try:
-            _save_addresses(cluster, directory)
-            yield cluster
+            async with fault_server.serving(fault_server.socket_path(directory), Faults(cluster).carry_out):
+                _save_addresses(cluster, directory)
+                yield cluster
         finally:
             await cluster.stop()
 

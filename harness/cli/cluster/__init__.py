@@ -9,10 +9,10 @@ import argparse
 import sys
 
 from crosswind.harness.by_hand.client import ClusterUnavailable
-from crosswind.harness.cli.cluster import jobs, keys, prometheus, status, up
+from crosswind.harness.cli.cluster import faults, jobs, keys, prometheus, status, up, watch
 from crosswind.harness.cli.cluster.command import EXIT_NO, EXIT_UNKNOWN
 
-MODULES = (up, status, keys, jobs, prometheus)
+MODULES = (up, status, watch, keys, jobs, faults, prometheus)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
