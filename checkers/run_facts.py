@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NotRequired, TypedDict
 
-from crosswind._records import NodeExit
+from crosswind._records import LastMembers, LogReport, MachineReport, NodeExit, NodeVersions, SilentSpan
 
 _Json = dict[str, Any]
 
@@ -39,6 +39,91 @@ class LoadTimes(TypedDict):
     took: float
 
 
+class Rate(TypedDict):
+    """The requested and the reached rate of the load, in operations per second, and what limited it."""
+
+    asked: float
+    is_default: bool
+    reached: float
+    between_faults: float
+    limit: str | None  # None if the load reached its rate
+    concurrency: int
+    # These cover only the time between faults. The shares are from 0 to 1.
+    latency_ms: float
+    harness_busy: float
+    clients_busy: float
+    machine_busy: float
+
+
+class StuckNode(TypedDict):
+    """A node that did not answer after the faults as it did before them."""
+
+    why: str
+    op: int | None  # the index of the last operation that asked it
+    may_follow: bool  # whether it may be a follower that only words its refusal differently
+
+
+class RollCallFacts(TypedDict, total=False):
+    """The result of asking each node after the faults."""
+
+    nodes: list[str]
+    catch_up_s: float
+    stuck: dict[str, StuckNode]
+    ok: int  # the successful operations that the roll calls added to the history
+
+
+class FinalReads(TypedDict, total=False):
+    """The reads at the end of a run. A history from another tool has only `ops`."""
+
+    wanted: int
+    answered: int
+    ops: list[int]  # the indices of their invocations
+    unfinished: list[str]  # why each drain did not finish
+    lost: list[_Json]  # the commits that they still lacked at the deadline
+
+
+class StartedPair(TypedDict):
+    """A pair of faults whose second fault began. `when` and `on` are those of nemesis.nemesis.Follows."""
+
+    name: str
+    node: str | None
+    first: int  # the step numbers of the two faults
+    second: int
+    when: str
+    on: str
+
+
+class BackToBackFacts(TypedDict, total=False):
+    """The result of injecting faults back to back. The first three keys divide the kinds of fault."""
+
+    proven: dict[str, int]
+    unproven: list[str]
+    not_reached: list[str]
+    served_between: list[int]  # for each turn, how many operations succeeded since the last
+    ended: str  # why the faults have ended: "stopped", "time", "unserved" or "stuck"
+    may_skip: bool
+    asked_pairs: list[str]
+    pairs: list[StartedPair]
+
+
+class BackgroundAction(TypedDict):
+    """How a maintenance action has fared in the background of a run."""
+
+    tried: int
+    succeeded: int
+    last: str  # the summary of its last turn
+    spans_ns: list[list[Any]]  # [start, end] of each turn. The end is None if the run ended first
+    bug: NotRequired[str]
+
+
+class Invariants(TypedDict):
+    """What the simulator's watchdog has checked and found."""
+
+    violations: list[_Json]
+    steps: int
+    commits: int
+
+
 class RunFacts(TypedDict, total=False):
     """The metadata of a run that checkers and reports use, in addition to its operations.
 
@@ -59,17 +144,17 @@ class RunFacts(TypedDict, total=False):
     delivery: str | None
     competing_consumers: bool
     consistency: str | None
-    versions: _Json
-    machines: _Json
+    versions: dict[str, NodeVersions]
+    machines: dict[str, MachineReport]
     misspelled: list[str]
     # The faults.
     nemeses: list[str]  # as they were planned
     own_faults: list[str]
     declared: dict[str, _Json]  # {name: its nemesis.does.Does}
-    silences: list[_Json]  # the spans of nemesis.in_force.InForce
+    silences: list[SilentSpan]
     crash_points: list[_Json]
-    back_to_back: _Json
-    background: dict[str, _Json]  # {maintenance action: its counts}
+    back_to_back: BackToBackFacts
+    background: dict[str, BackgroundAction]  # by maintenance action
     errors: list[str]
     left_out: list[int]
     still_harmed: list[str]
@@ -84,7 +169,7 @@ class RunFacts(TypedDict, total=False):
     total_amount: int
     fill: Fill
     deletes: dict[str, Deletes]  # of each workload that can delete
-    rate: _Json
+    rate: Rate
     load_s: LoadTimes
     slow_connects: int
     clients_stay: bool
@@ -95,23 +180,23 @@ class RunFacts(TypedDict, total=False):
     settled: bool
     unsettled: str
     workers_online: bool
-    roll_call: _Json
-    last_members: _Json
-    final_reads: _Json
+    roll_call: RollCallFacts
+    last_members: LastMembers
+    final_reads: FinalReads
     sharded: bool
     bypasses: list[str]
     starts: dict[str, int]  # how often the harness started each node
     restarts: list[_Json]
     exits: list[NodeExit]
     events: dict[str, list[int]]  # how many each boot of a node had written
-    logs: _Json
+    logs: dict[str, LogReport]
     loop_lag_ns: int
     loop_lagged: bool
     # Only of the simulator.
     tuning: _Json
     trace_hash: str
     simulated_s: float
-    invariants: _Json
+    invariants: Invariants
     # Only of a history that was read from another tool's file.
     faults: list[_Json]
     nemesis_ops: int

@@ -3,27 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from crosswind._polling import until
+
+if TYPE_CHECKING:
+    from crosswind._records import RoleStatus
 
 POLL_S = 0.02
 
 
 async def elected(
-    statuses: Callable[[], Awaitable[Mapping[str, Mapping[str, Any]]]], after_term: int, within_s: float
+    statuses: Callable[[], Awaitable[Mapping[str, RoleStatus]]], after_term: int, within_s: float
 ) -> tuple[str, int] | None:
     """Wait for a leader with a term greater than `after_term`. Return (leader, term), or None after the timeout.
 
-    statuses: returns {node: {"role", "term"}} for the nodes that answer
+    statuses: returns the status of each node that answers
     """
 
     async def elected_now() -> tuple[str, int] | None:
         statuses_by_node = await statuses()
         leaders = [
-            (int(status["term"]), node)
-            for node, status in statuses_by_node.items()
-            if status["role"] == "leader"
+            (status["term"], node) for node, status in statuses_by_node.items() if status["role"] == "leader"
         ]
         # Several nodes may claim to lead, because a deposed leader may not know it yet. The highest term wins.
         term, node = max(leaders, default=(0, ""))

@@ -29,6 +29,7 @@ from crosswind.clusters.machine.host import check_limits
 from crosswind.clusters.machine.pipe import Tell
 from crosswind.clusters.process.processes import Processes
 from crosswind.clusters.process.verbs import ProcessVerbs
+from crosswind.clusters.proxies.gate import AdvanceReport
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.clusters.proxies.listeners import Doors, texts
 from crosswind.clusters.proxies.listeners import lease as lease_doors
@@ -191,20 +192,11 @@ class Supervisor(Tapping, ProcessVerbs):
         self._gate = Gate(self._taps, workers, self._lock_waits, activity)
         self._taps.gate = self._gate
 
-    async def advance(
-        self, number: int | list[int] | None, keep_reply: bool, wait_s: float
-    ) -> dict[str, Any]:
+    async def advance(self, number: int | list[int] | None, keep_reply: bool, wait_s: float) -> AdvanceReport:
         """Release held requests, or wait up to `wait_s` for traffic. Then wait briefly for the system to become idle.
 
         number:     the number of the held request to release, a list of such numbers, or None to release nothing
         keep_reply: whether to hold the replies to these requests when they arrive
-
-        Return a dict with these keys:
-        quiet:  whether the system is idle
-        steps:  a description of each request that is held, under way, blocked or just finished, in order of arrival
-        lifted: whether requests are no longer held, because of a fault
-        armed:  whether a fault is still waiting for the exchange that triggers it
-        pushes: a report on the messages that servers have sent without a request
         """
         step_numbers = [number] if isinstance(number, int) else number
         for step in step_numbers or ():

@@ -20,14 +20,20 @@ class NodeExit(TypedDict):
     why: NotRequired[str]  # usually the last line of its log
 
 
-class NodeStatus(TypedDict):
-    """What a node of the orchestrator's control plane reports about itself."""
+class RoleStatus(TypedDict):
+    """The status of a node of any system."""
 
     node: str
-    boot: int
+    boot: int  # its number of starts
     term: int
     role: str
     leader: str | None
+    logs: NotRequired[dict[str, int]]  # the current size of each log; only in a user's system
+
+
+class NodeStatus(RoleStatus):
+    """What a node of the orchestrator's control plane reports about itself."""
+
     commit_index: int
     applied_index: int
     last_log_index: int
@@ -101,7 +107,179 @@ class DiskReport(TypedDict, total=False):
     refused: int
 
 
+class ClockReport(TypedDict, total=False):
+    """A fault of a node's clock."""
+
+    # When the fault begins.
+    share: float  # only in the simulator
+    pids: list[int]  # the real processes whose clocks were changed
+    # When it ends. For a real process, the times are those at its last read of the wall clock.
+    true_ms: float  # since the fault began
+    gained_ms: float
+    reads: int
+    true_reads: int  # the reads at which a flickering clock showed the true time
+
+
+class TriggeredKill(TypedDict):
+    """A kill by a trigger."""
+
+    node: str
+    at_ns: int
+    was_pid: int | None
+    lost_bytes: NotRequired[int]
+    pid: NotRequired[int | None]  # when the trigger was disarmed
+
+
+class TriggerReport(TypedDict):
+    """The kills of one trigger."""
+
+    fired: list[TriggeredKill]
+
+
+class FrameReport(TypedDict):
+    """The record of a simulated disk in which a bit was flipped."""
+
+    frame: int | None  # its line number; None if nothing was synced
+
+
+class DamageReport(TypedDict, total=False):
+    """Where a file was damaged. It is empty if the node had no data."""
+
+    file: str
+    offset: int
+    size_bytes: int  # only if the damage is permanent
+    bit: int  # only if a bit was flipped
+
+
+class RotReport(ProcessReport, DamageReport, total=False):
+    """A node that was killed so that a bit of its files could be flipped, or flipped back."""
+
+    # When the bit is flipped back.
+    was_read: bool
+    was_written: bool
+    ended: bool  # whether the node had already exited
+
+
+class KeptDamageReport(TypedDict):
+    """How a node has started with a damaged file."""
+
+    was_read: bool
+    refused: bool  # whether it did not start, so that the damage was undone
+    runs: bool
+
+
+class Disagreement(TypedDict):
+    """Member lists that still differed `for_s` after a node was removed or added."""
+
+    node: str
+    change: str  # "removed" or "added"
+    for_s: float
+    time_ns: int
+    members: MemberLists
+
+
+class MemberReport(ProcessReport, total=False):
+    """The removal or the addition of a member."""
+
+    before: MemberLists
+    members: MemberLists  # after the change
+    disagreements: list[Disagreement]
+    refused: str  # why the node had to be killed before its removal, or ""
+
+
+class LastMembers(TypedDict, total=False):
+    """The member lists at the end of a run. It is empty if the members never changed."""
+
+    members: dict[str, list[str] | None]  # None if the node did not answer
+    for_s: float  # how long the nodes had to agree
+    time_ns: int
+
+
+class WipeReport(TypedDict):
+    """The deletion of a node's files."""
+
+    files: int  # how many of them may have held its data
+
+
+class WipedStartReport(TypedDict):
+    """The start of a node whose files were deleted."""
+
+    runs: bool
+    said: str  # its last line, if it does not run
+
+
+class ThrottleReport(TypedDict):
+    """How a node has run since its CPU time was limited."""
+
+    slices: int  # how often it was allowed to run
+    ran_ms: int
+    stood_ms: int
+
+
+class ProgramReport(TypedDict):
+    """The program that a node runs."""
+
+    code: dict[str, str]  # {checksum: path} of the files that its processes run
+    reported: str | None  # the version that the node reports
+
+
+class NodeVersions(TypedDict):
+    """The version with which a node begins a run, and the newest one that it has."""
+
+    first: str
+    newest: str
+
+
+class LogMatch(TypedDict):
+    """The first line of a node's logs that matches a pattern, and the number of such lines."""
+
+    file: str
+    line: int
+    time_ns: int
+    pattern: str
+    text: str
+    count: int
+
+
+class LogReport(TypedDict):
+    """What was found in a node's logs."""
+
+    patterns: list[str]
+    files: dict[str, bool]  # {name in log_files: whether such a file was found}
+    lines: int
+    matches: list[LogMatch]
+    vanished: list[str]
+    unread: str  # why the logs cannot be read, or ""
+
+
+class MachineReport(TypedDict):
+    """The machine on which a node has run over SSH."""
+
+    name: str
+    address: str | None
+    python: str | None
+    is_root: bool | None
+    worst_lag_ns: int
+    lost: str  # why the harness stopped using it, or ""
+
+
+class SilentSpan(TypedDict):
+    """A time in which some nodes provably could not serve clients, because of a step."""
+
+    step: int
+    nodes: list[str]
+    state: str  # such as "dead" or "paused"
+    from_ns: int
+    until_ns: NotRequired[int]
+
+
 # By node.
+MemberLists = dict[str, list[str]]  # the members that each node lists, if it answers
+ClockReports = dict[str, ClockReport]
+FrameReports = dict[str, FrameReport]
+RotReports = dict[str, RotReport]
+MemberReports = dict[str, MemberReport]
+ThrottleReports = dict[str, ThrottleReport]
 ProcessReports = dict[str, ProcessReport]
 DiskReports = dict[str, DiskReport]
 # By link, such as "a->b".

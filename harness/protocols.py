@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
-from crosswind._records import NodeExit
+from crosswind._records import NodeExit, RoleStatus
 from crosswind.nemesis import nemesis
 from crosswind.nemesis.nemesis import Facts
 
@@ -28,8 +28,8 @@ class Cluster(nemesis.Cluster, Protocol):
     async def start(self) -> None: ...
     async def stop(self) -> None: ...
     async def save_logs(self, into: Path) -> None: ...
-    async def statuses(self) -> Mapping[str, Mapping[str, Any]]:
-        """Return at least "node", "boot", "role" and "term" of each node that answers."""
+    async def statuses(self) -> Mapping[str, RoleStatus]:
+        """Return the status of each node that answers."""
 
     async def worker_states(self) -> Facts | None:
         """Return the state of the workers as reported by the leader, or None if the system does not report it."""

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
+from crosswind._records import RoleStatus
 from crosswind.harness.clock import Clock, now_s
 from crosswind.harness.protocols import Cluster
 
@@ -29,7 +30,7 @@ class Watch:
         self._clock = clock
         self.observations: list[dict[str, Any]] = []
         self.worker_states: list[dict[str, Any]] = []
-        self.status: Mapping[str, Mapping[str, Any]] = {}
+        self.status: Mapping[str, RoleStatus] = {}
         self.loop_lag_ns = 0
         self.saw_leader = False
         self._status_lock = asyncio.Lock()

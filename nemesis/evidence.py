@@ -6,10 +6,10 @@ If there is no complaint, the fault is proven.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from crosswind._records import CutReports, DelayReports, PacketReports, ProcessReports
+from crosswind._records import CutReports, DelayReports, PacketReports, ProcessReport, ProcessReports
 from crosswind.nemesis.nemesis import Evidence, Facts, Link
 
 # The measured round trip must grow by this share of the added delay. With both directions delayed, one
@@ -144,11 +144,13 @@ def not_graceful(facts: ProcessReports, nodes: Sequence[str]) -> list[str]:
     return [f"{node} ended with exit code {code}; expected 0" for node, code in codes.items() if code != 0]
 
 
-def not_gone(facts: ProcessReports, nodes: Sequence[str]) -> list[str]:
+def not_gone(facts: Mapping[str, ProcessReport], nodes: Sequence[str]) -> list[str]:
     return [f"{node} still runs" for node in nodes if _fact(facts, node, "gone") is not True]
 
 
-def not_replaced(gone: ProcessReports, started: ProcessReports, nodes: Sequence[str]) -> list[str]:
+def not_replaced(
+    gone: Mapping[str, ProcessReport], started: Mapping[str, ProcessReport], nodes: Sequence[str]
+) -> list[str]:
     """Return a complaint for each node that has not restarted with a new pid."""
     pids = {node: (_fact(gone, node, "pid"), _fact(started, node, "pid")) for node in nodes}
     return [
@@ -233,5 +235,5 @@ def _grown_ms(before: DelayReports, after: DelayReports, link: Link) -> float | 
     return None if before_ms is None or after_ms is None else float(after_ms) - float(before_ms)
 
 
-def _fact(facts: Facts, node_or_link: str, key: str) -> Any:
+def _fact(facts: Mapping[str, Any], node_or_link: str, key: str) -> Any:
     return facts.get(node_or_link, {}).get(key)

@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 from weakref import WeakKeyDictionary
 
-from crosswind.nemesis.nemesis import Facts, Link
+from crosswind._records import SilentSpan
+from crosswind.nemesis.nemesis import Link
 
 Silence = Literal["paused", "down"]
 
@@ -28,12 +29,12 @@ class InForce:
     cut: list[Link] = field(default_factory=list)
     injected: dict[int, Any] = field(default_factory=dict)
     learned: dict[type, Any] = field(default_factory=dict, kw_only=True)
-    spans: list[Facts] = field(default_factory=list, kw_only=True)
+    spans: list[SilentSpan] = field(default_factory=list, kw_only=True)
     # The injector sets the clock. Without one there is no run, and nothing reads the spans.
     now_ns: Callable[[], int] = field(default=lambda: 0, kw_only=True)
     # Counts the operations that have succeeded. The injector of a run sets it; a scripted test has no load.
     succeeded: Callable[[], int] | None = field(default=None, kw_only=True)
-    _open_spans: dict[int, Facts] = field(default_factory=dict, kw_only=True)
+    _open_spans: dict[int, SilentSpan] = field(default_factory=dict, kw_only=True)
     _silences: list[tuple[str, Silence]] = field(default_factory=list)
     _cuts: list[Link] = field(default_factory=list)
 
@@ -61,13 +62,18 @@ class InForce:
         state: the state of the nodes, such as "dead"
         """
         self.end_span(step)
-        span = {"step": step, "nodes": list(nodes), "state": state, "from_ns": from_ns or self.now_ns()}
+        span: SilentSpan = {
+            "step": step,
+            "nodes": list(nodes),
+            "state": state,
+            "from_ns": from_ns or self.now_ns(),
+        }
         self._open_spans[step] = span
         self.spans.append(span)
 
     def end_span(self, step: int) -> None:
-        span = self._open_spans.pop(step, {})
-        span["until_ns"] = self.now_ns()
+        if span := self._open_spans.pop(step, None):
+            span["until_ns"] = self.now_ns()
 
     def sever(self, links: Sequence[Link]) -> None:
         """Note that one more fault cuts these links."""

@@ -10,11 +10,16 @@ from typing import Any, Literal, NamedTuple, Protocol, TypeVar, runtime_checkabl
 
 from crosswind._records import (
     CallReports,
+    ClockReports,
     CutReports,
     DelayReports,
     DiskReports,
+    FrameReports,
+    MemberReports,
     PacketReports,
     ProcessReports,
+    RotReports,
+    TriggerReport,
 )
 
 # An ordered pair of sites: messages from the first to the second.
@@ -318,7 +323,9 @@ class CanHold(Cluster, Protocol):
 
 
 class CanTrigger(Cluster, Protocol):
-    async def arm(self, number: int, kind: str, *, most: int, down_ms: float, lose_unsynced: bool) -> Facts:
+    async def arm(
+        self, number: int, kind: str, *, most: int, down_ms: float, lose_unsynced: bool
+    ) -> TriggerReport:
         """Arm a trigger that kills a node right after it sends a message of the type `kind`. Pre-votes do not count.
 
         If `kind` is "save", the node is killed right after it renames a snapshot to its final name.
@@ -326,11 +333,8 @@ class CanTrigger(Cluster, Protocol):
         majority at once.
         """
 
-    async def disarm(self, number: int) -> Facts:
-        """Disarm the trigger once it has killed a node, or after 2 s. Give the killed nodes time to start.
-
-        Facts: {"fired": [{"node": str, "at_ns": int, "was_pid": int, "pid": int (now), "lost_bytes": int}]}.
-        """
+    async def disarm(self, number: int) -> TriggerReport:
+        """Disarm the trigger once it has killed a node, or after 2 s. Give the killed nodes time to start."""
 
 
 class CanHarmDisks(CanKill, Protocol):
@@ -344,13 +348,10 @@ class CanHarmDisks(CanKill, Protocol):
     async def mend_disk(self, node: str) -> DiskReports:
         """Undo `slow_disk` and `fail_sync`. Facts: {node: {"slow_syncs": int}}, the number of slow syncs."""
 
-    async def flip_bit(self, node: str, pick: float) -> Facts:
-        """Flip one bit in a synced record of a node that is down. `pick` selects the record.
+    async def flip_bit(self, node: str, pick: float) -> FrameReports:
+        """Flip one bit in a synced record of a node that is down. `pick` selects the record."""
 
-        Facts: {node: {"frame": the record's line number, or None if nothing was synced}}.
-        """
-
-    async def restore_disk(self, node: str, frame: int) -> Facts:
+    async def restore_disk(self, node: str, frame: int) -> FrameReports:
         """Restore the record that `flip_bit` changed."""
 
 
@@ -373,17 +374,12 @@ class CanHarmFiles(CanKill, Protocol):
 
 
 class CanRot(CanKill, Protocol):
-    async def rot(self, node: str, pick: float) -> Facts:
+    async def rot(self, node: str, pick: float) -> RotReports:
         """Kill the node, flip one bit in its files, and start it, without waiting until it is ready. `pick`
-        chooses the bit. Facts: {node: {"pid": int, "gone": bool, "file": str, "offset": int, "bit": int}};
-        the last three are missing if there is no data."""
+        chooses the bit."""
 
-    async def unrot(self, node: str) -> Facts:
-        """Kill the node, and flip the bit back unless the node has overwritten it.
-
-        Facts: {node: {"pid": int, "ended": whether the node had already exited, "was_read": bool,
-        "was_written": bool}}.
-        """
+    async def unrot(self, node: str) -> RotReports:
+        """Kill the node, and flip the bit back unless the node has overwritten it."""
 
 
 class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
@@ -424,12 +420,8 @@ class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
 class CanChangeMembers(CanKill, Protocol):
     """A cluster whose members can be removed and added.
 
-    Facts: {node: {"pid": int, "before": lists, "members": lists}}. Here `lists` maps each node that answers to the
-    members that it reports, before and after the change. The facts of a removed node also have "gone": bool and
-    "refused", which is the reason why the node had to be killed first, or "".
-
-    A method stops waiting if the member lists still differ after a period in which `disturbed()` was false. The facts
-    then include "disagreements", with {"node", "change": "removed" or "added", "for_s", "time_ns", "members"}.
+    A method stops waiting if the member lists still differ after a period in which `disturbed()` was false. Its report
+    then has "disagreements".
     """
 
     @property
@@ -438,10 +430,10 @@ class CanChangeMembers(CanKill, Protocol):
     async def ask_to_remove(self, node: str, asked: Sequence[str]) -> str:
         """Ask the nodes in `asked` once to remove `node`. Return why they refused, or "" if one of them agreed."""
 
-    async def remove_node(self, node: str, disturbed: Callable[[], bool] = ...) -> Facts:
+    async def remove_node(self, node: str, disturbed: Callable[[], bool] = ...) -> MemberReports:
         """Take a node out of the cluster, and kill it. Return once the others no longer list it."""
 
-    async def add_node(self, node: str, disturbed: Callable[[], bool] = ...) -> Facts:
+    async def add_node(self, node: str, disturbed: Callable[[], bool] = ...) -> MemberReports:
         """Add the node as a new member without data. First remove it if necessary, and delete its files.
 
         Return when all running nodes list the node as a member. The node lists itself once it has caught up.
@@ -449,25 +441,21 @@ class CanChangeMembers(CanKill, Protocol):
 
 
 class CanSkew(Cluster, Protocol):
-    async def skew(self, node: str, share: float) -> Facts:
+    async def skew(self, node: str, share: float) -> ClockReports:
         """Make the node's clock run faster or slower by the fraction `share`.
 
         In a simulated node this changes the monotonic clock. In a real process it changes only the wall clock.
         """
 
-    async def unskew(self, node: str) -> Facts:
-        """Make the clock correct again.
-
-        Facts since the fault began: {node: {"true_ms": float, "gained_ms": float}}. For a real process these are
-        the values at its last read of the wall clock, and "reads" counts its reads.
-        """
+    async def unskew(self, node: str) -> ClockReports:
+        """Make the clock correct again, and report how far it was off."""
 
 
 class CanJump(CanSkew, Protocol):
-    async def jump(self, node: str, jump_ms: float) -> Facts:
+    async def jump(self, node: str, jump_ms: float) -> ClockReports:
         """Make the node's wall clock jump, forward or back, until `unskew`."""
 
-    async def strobe(self, node: str, jump_ms: float, period_ms: float) -> Facts:
+    async def strobe(self, node: str, jump_ms: float, period_ms: float) -> ClockReports:
         """Switch the node's wall clock between the shifted and the true time after each period, until `unskew`.
 
         The facts of `unskew` then have "true_reads": how many of the reads showed the true time.

@@ -11,12 +11,13 @@ from random import Random
 from typing import Any, Protocol
 
 from crosswind._polling import until
+from crosswind._records import SilentSpan
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, bursts, draw_pick, steps
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import Cluster, Evidence, Facts, Range, Setting, Step
+from crosswind.nemesis.nemesis import Cluster, Evidence, Range, Setting, Step
 from crosswind.nemesis.operator.restart import NotRestarted, Restart
 from crosswind.nemesis.targets import POLL_S, choose_nodes
 
@@ -181,7 +182,7 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
     """
     active_faults = in_force(cluster)
     previous_counts: dict[str, object] = {}
-    span: Facts = {}
+    span: SilentSpan | None = None
     while True:
         poll_started_ns = active_faults.now_ns()
         # The counts are those of context switches. If they equal those of the last poll, the node has not run since.
@@ -195,7 +196,7 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
                 "state": "paused",
                 "from_ns": active_faults.now_ns(),
             }
-        elif stopped_counts:
+        elif span and stopped_counts:
             if "until_ns" not in span:  # This is the second poll that agrees, so the span is proven.
                 active_faults.spans.append(span)
             span["until_ns"] = poll_started_ns

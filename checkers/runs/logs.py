@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any
 
+from crosswind._records import LogMatch, LogReport
 from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed
@@ -17,7 +17,7 @@ def logs(history: History) -> Verdict:
     return judge_logs(history.facts.get("logs") or {})
 
 
-def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
+def judge_logs(nodes: Mapping[str, LogReport]) -> Verdict:
     """Check that no node logged a line that matches one of its `log_patterns`.
 
     `nodes` maps each node's name to the data collected about its logs. An unreadable log makes the verdict unknown only
@@ -73,7 +73,7 @@ def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
     )
 
 
-def _anomaly(node: str, match: Mapping[str, Any]) -> Anomaly:
+def _anomaly(node: str, match: LogMatch) -> Anomaly:
     more = f", the first of {match['count']} such lines" if match["count"] > 1 else ""
     location = f"{match['file']}, line {match['line']}{more}"
     return Anomaly(
@@ -91,7 +91,7 @@ def pattern_in(anomaly: Anomaly) -> str:
     return pattern
 
 
-def _missing(nodes: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, bool]]:
+def _missing(nodes: Mapping[str, LogReport]) -> Iterator[tuple[str, bool]]:
     """Yield (message, is_serious) for each log file that never existed on at least one node.
 
     `is_serious` is true if the file existed on no node, although there were patterns to search for in it.
@@ -106,7 +106,7 @@ def _missing(nodes: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, bool
             yield f"{listed(lacking_nodes)} never had the log file {file}", False
 
 
-def _vanished(nodes: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
+def _vanished(nodes: Mapping[str, LogReport]) -> Iterator[str]:
     if files := [f"{file} of {node}" for node, log in nodes.items() for file in log["vanished"]]:
         yield (
             f"the last lines of {listed(files)} may be missing: a running node deleted, renamed or overwrote the"

@@ -9,7 +9,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from crosswind.clusters.disks.disk import Disk, check
 from crosswind.clusters.disks.tree import Torn
@@ -18,7 +18,15 @@ from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.host import KILLED, SIGKILL, disk_trouble, reason
 
 if TYPE_CHECKING:
-    from crosswind._records import DiskReports, ProcessReports
+    from crosswind._records import (
+        DamageReport,
+        DiskReports,
+        KeptDamageReport,
+        ProcessReports,
+        RoleStatus,
+        RotReport,
+        RotReports,
+    )
 
 # How long a node that starts from files with a flipped bit may take to answer, or to refuse them.
 STARTED_WITHIN_S = 15.0
@@ -163,27 +171,27 @@ class Disks:
             await self._set_failing(node, failing=True)
         return dict((await self._on_each_disk([node], lambda disk: disk.release(fail=fail)))[0])
 
-    async def flip(self, node: str, pick: float) -> Facts:
+    async def flip(self, node: str, pick: float) -> DamageReport:
         """Flip a bit in the files of a node that is down (Disk.flip)."""
         self._failing.add(node)
-        flipped: Facts = (await self._on_each_disk([node], lambda disk: disk.flip(pick)))[0]
-        return flipped
+        (flipped,) = await self._on_each_disk([node], lambda disk: disk.flip(pick))
+        return cast("DamageReport", flipped)
 
-    async def damage(self, node: str, how: str, seed: int) -> Facts:
+    async def damage(self, node: str, how: str, seed: int) -> DamageReport:
         """Damage a file of a node that is down (damage.py). After that, an exit of the node is expected."""
         (details,) = await self._on_each_disk([node], lambda disk: disk.ask("damage", how=how, seed=seed))
         if details:
             self.damaged.add(node)
-        return dict(details)
+        return cast("DamageReport", details)
 
     async def was_read(self, node: str) -> bool:
         return any(await self._on_each_disk([node], lambda disk: disk.ask("was_read")))
 
-    async def restore(self, node: str) -> Facts:
+    async def restore(self, node: str) -> RotReport:
         """Undo the flipped bit of a node that is down (Disk.restore)."""
         self._failing.discard(node)
-        result: Facts = (await self._on_each_disk([node], Disk.restore))[0]
-        return result
+        (restored,) = await self._on_each_disk([node], Disk.restore)
+        return cast("RotReport", restored)
 
     def excuses(self, node: str) -> bool:
         """Return whether the state of a node's disk would explain an exit of the node.
@@ -257,7 +265,7 @@ class HasDisks(ABC):
     async def pause(self, nodes: Sequence[str]) -> ProcessReports: ...
 
     @abstractmethod
-    async def statuses(self) -> Mapping[str, Mapping[str, Any]]: ...
+    async def statuses(self) -> Mapping[str, RoleStatus]: ...
 
     @abstractmethod
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports: ...
@@ -295,31 +303,32 @@ class HasDisks(ABC):
     async def mend_disk(self, node: str) -> DiskReports:
         return await self.disks.heal(node)
 
-    async def rot(self, node: str, pick: float) -> Facts:
+    async def rot(self, node: str, pick: float) -> RotReports:
         """Kill a node, flip a bit in its files, and start it again."""
         killed = await self.kill([node], lose_unsynced=False)
         flipped = await self.disks.flip(node, pick)
         await self._start_node(node)
-        return {node: killed[node] | flipped}
+        return {node: cast("RotReport", {**killed[node], **flipped})}
 
-    async def unrot(self, node: str) -> Facts:
+    async def unrot(self, node: str) -> RotReports:
         """Kill a node after `rot`, and flip the bit back."""
         running = await self._answers(node) or await self._runs(node)
         if not running:
             self.starts[node] -= 1  # it has refused to start
         killed = await self.kill([node], lose_unsynced=False)
-        return {node: killed[node] | await self.disks.restore(node) | {"ended": not running}}
+        restored = await self.disks.restore(node)
+        return {node: {**killed[node], **restored, "ended": not running}}
 
     def damaged_nodes(self) -> set[str]:
         return set(self._disks.damaged if self._disks else ())
 
-    async def damage(self, node: str, how: str, seed: int) -> Facts:
+    async def damage(self, node: str, how: str, seed: int) -> DamageReport:
         return await self.disks.damage(node, how, seed)
 
     async def begin_nodes(self, nodes: Sequence[str]) -> None:
         await asyncio.gather(*map(self._start_node, nodes))
 
-    async def keep_damage(self, node: str) -> Facts:
+    async def keep_damage(self, node: str) -> KeptDamageReport:
         """Check whether a node runs with its damaged file. If it does not, undo the damage and start it again."""
         accepted = await self._answers(node, STAYS_S)
         runs = accepted

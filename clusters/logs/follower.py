@@ -10,12 +10,15 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import OUTPUT, Source, log_of
 from crosswind.clusters.logs.settings import LogSettings
 from crosswind.clusters.logs.tail import Tail
+
+if TYPE_CHECKING:
+    from crosswind._records import LogMatch, LogReport
 
 # The folder of the copies, beside a node's saved output.
 FOLDER = "logs"
@@ -94,7 +97,7 @@ class LogFollower:
         """Return {file name: size in bytes} for the copies of a node's log files."""
         return dict(self._nodes[node].sizes) if node in self._nodes else {}
 
-    def facts(self) -> Facts:
+    def facts(self) -> dict[str, dict[str, LogReport]]:
         """Return {"logs": {node: the input for checkers/runs/logs.py}}, or {} if no logs are followed."""
         return {"logs": {name: node.facts() for name, node in self._nodes.items()}} if self._nodes else {}
 
@@ -109,7 +112,7 @@ class _NodeLogs:
         self._tail = Tail(lambda file: log_of(file, settings.files) or file)
         self._found_files: set[str] = set()  # of settings.files
         self._line_counts: Counter[str] = Counter()
-        self._matches: dict[str, Facts] = {}  # the first line of each pattern
+        self._matches: dict[str, LogMatch] = {}  # the first line of each pattern
         self._thread_lock = threading.Lock()  # a thread goes on when its caller is cancelled
         self.lock = asyncio.Lock()
         self.sizes: dict[str, int] = {}
@@ -165,14 +168,14 @@ class _NodeLogs:
                     }
                 self._matches[pattern.pattern]["count"] += 1
 
-    def facts(self) -> Facts:
+    def facts(self) -> LogReport:
         # The collections are copied first, because a reading thread may change them meanwhile.
         unreadable = [f"{file}: {reason}" for file, reason in list(self._tail.unreadable.items())]
         return {
             "patterns": [pattern.pattern for pattern in self._settings.patterns],
             "files": {name: name in self._found_files for name in self._settings.files},
             "lines": sum(list(self._line_counts.values())),
-            "matches": [dict(match) for match in list(self._matches.values())],
+            "matches": [match.copy() for match in list(self._matches.values())],
             "vanished": sorted(self._tail.vanished),
             "unread": "; ".join(filter(None, (self.read_error, *unreadable))),
         }

@@ -16,7 +16,7 @@ from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.proxies.links import CutKind
 
 if TYPE_CHECKING:
-    from crosswind._records import CutReports, DelayReports, NodeExit, ProcessReports
+    from crosswind._records import ClockReports, CutReports, DelayReports, NodeExit, ProcessReports
 
 
 class Supervised(HasDisks):
@@ -144,14 +144,14 @@ class Supervised(HasDisks):
     async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._ask("terminate", timeout_s=20.0, names=list(nodes))
 
-    async def skew(self, node: str, share: float) -> Facts:
+    async def skew(self, node: str, share: float) -> ClockReports:
         return await self._ask("skew", name=node, jump_ms=0, share=share)
 
-    async def jump(self, node: str, jump_ms: float) -> Facts:
+    async def jump(self, node: str, jump_ms: float) -> ClockReports:
         return await self._ask("skew", name=node, jump_ms=jump_ms, share=0)
 
-    async def strobe(self, node: str, jump_ms: float, period_ms: float) -> Facts:
+    async def strobe(self, node: str, jump_ms: float, period_ms: float) -> ClockReports:
         return await self._ask("skew", name=node, jump_ms=jump_ms, share=0, period_ms=period_ms)
 
-    async def unskew(self, node: str) -> Facts:
+    async def unskew(self, node: str) -> ClockReports:
         return await self._ask("unskew", name=node)

@@ -6,10 +6,13 @@ import asyncio
 import signal
 import time
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.process_tree import POLL_S, STILL, Tree, process_state, send, stopping
 from crosswind.clusters.process.processes import Processes
+
+if TYPE_CHECKING:
+    from crosswind._records import ThrottleReport, ThrottleReports
 
 # A node runs for so long at a time. Where this host lets it run longer, the next stop is longer, up to a limit.
 SLICE_S = 0.005
@@ -29,7 +32,7 @@ class _Throttle:
     stood_s: float = 0.0
     task: asyncio.Future[None] | None = None
 
-    def facts(self) -> Facts:
+    def facts(self) -> ThrottleReport:
         return {
             "slices": self.slices,
             "ran_ms": round(self.ran_s * 1e3),
@@ -44,8 +47,8 @@ class Throttles:
         self._processes = processes
         self._throttles: dict[str, _Throttle] = {}
 
-    async def slow_down(self, name: str, share: float) -> Facts:
-        """Let a node run for this share of the time. Facts: {name: {"slices", "ran_ms", "stood_ms"}}."""
+    async def slow_down(self, name: str, share: float) -> ThrottleReports:
+        """Let a node run for this share of the time."""
         await self.speed_up(name)
         throttle = _Throttle(share)
         self._throttles[name] = throttle
@@ -55,7 +58,7 @@ class Throttles:
             await asyncio.sleep(SLICE_S)
         return {name: throttle.facts()}
 
-    async def speed_up(self, name: str) -> Facts:
+    async def speed_up(self, name: str) -> ThrottleReports:
         """End a node's throttle, and return its counters as `slow_down` does. A paused node stays paused."""
         throttle = self._throttles.pop(name, None)
         if throttle is not None and throttle.task is not None:

@@ -21,7 +21,7 @@ from crosswind.clusters.process.throttle import Throttles
 from crosswind.clusters.process.wall_clocks import WallClocks
 
 if TYPE_CHECKING:
-    from crosswind._records import ProcessReports
+    from crosswind._records import ClockReports, ProcessReports, ThrottleReports
 
 
 class ProcessVerbs:
@@ -67,16 +67,16 @@ class ProcessVerbs:
     async def terminate(self, names: list[str]) -> Facts:
         return await self.processes.terminate(names)
 
-    async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> Facts:
+    async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> ClockReports:
         return await self.clocks.skew(name, jump_ms, share, period_ms)
 
-    async def unskew(self, name: str) -> Facts:
+    async def unskew(self, name: str) -> ClockReports:
         return await self.clocks.unskew(name)
 
-    async def slow_down(self, name: str, share: float) -> Facts:
+    async def slow_down(self, name: str, share: float) -> ThrottleReports:
         return await self.throttles.slow_down(name, share)
 
-    async def speed_up(self, name: str) -> Facts:
+    async def speed_up(self, name: str) -> ThrottleReports:
         return await self.throttles.speed_up(name)
 
     async def programs(self, name: str) -> Facts:

@@ -12,12 +12,15 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cache
+from typing import TYPE_CHECKING
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.process_tree import SIGNAL_OBEYED_S, Tree, send, stopping
 from crosswind.clusters.process.processes import Processes
 from crosswind.clusters.process.vdso import Read, WallClock, image
+
+if TYPE_CHECKING:
+    from crosswind._records import ClockReports
 
 # How often we look for new processes.
 FOLLOW_S = 0.2
@@ -62,7 +65,7 @@ class WallClocks:
         self._processes = processes
         self._faults: dict[str, Wrong] = {}
 
-    async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> Facts:
+    async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> ClockReports:
         """Make a node's wall clock jump by `jump_ms`, and then run at 1 + `share` times its normal rate.
 
         period_ms: if not 0, the clock switches between wrong and correct at this interval
@@ -90,7 +93,7 @@ class WallClocks:
         fault.following = asyncio.ensure_future(self._follow(name, fault))
         return {name: {"pids": [pid for pid, _ in fault.read]}}
 
-    async def unskew(self, name: str) -> Facts:
+    async def unskew(self, name: str) -> ClockReports:
         """Make a node's clock correct again. Return {name: {"reads", "true_ms", "gained_ms", "true_reads"}}.
 
         reads:      how often the node has read the clock

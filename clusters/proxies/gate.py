@@ -18,7 +18,7 @@ from typing import NotRequired, TypedDict
 from crosswind.clusters.proxies.exchanges import sql
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
 from crosswind.clusters.proxies.lock_waits import PROTOCOLS, CannotAsk, LockWaits, is_deadlock, may_block
-from crosswind.clusters.proxies.pushes import Pushes
+from crosswind.clusters.proxies.pushes import Pushes, PushReport
 from crosswind.clusters.proxies.taps import Tap, Taps
 
 # After this time without a reply, a database is asked whether the statement waits for a lock.
@@ -86,6 +86,18 @@ class RequestReport(TypedDict):
     age_s: NotRequired[float]  # the time since the latest of the similar requests
     span_s: NotRequired[float]  # the time from the first of them to the latest
     awaits_work: NotRequired[bool]  # whether the caller also waits for jobs or pushed messages
+
+
+class AdvanceReport(TypedDict):
+    """The state of the gate after the schedule has released requests, or has waited."""
+
+    quiet: bool  # whether the system is idle
+    steps: list[
+        RequestReport
+    ]  # the requests that are held, under way, blocked or just finished, in order of arrival
+    lifted: bool  # whether requests are no longer held, because of a fault
+    armed: bool  # whether a fault is still waiting for the exchange that triggers it
+    pushes: PushReport
 
 
 class Gate:

@@ -9,14 +9,22 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
+from typing import TypedDict
 
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.proxies.exchanges.exchange import TEXT_BYTES, Exchange, Piece
 from crosswind.clusters.proxies.lock_waits import LockWaits, may_block
 from crosswind.clusters.proxies.taps import Tap
 
 _REPLY_TIMEOUT_S = 3.0
 _POLL_INTERVAL_S = 0.001
+
+
+class PushReport(TypedDict):
+    """The messages that servers have sent without a request."""
+
+    held: dict[str, str]  # {node: the label of a message that is held on its way there}
+    pushed: int
+    jobs: int
 
 
 class Pushes:
@@ -60,7 +68,7 @@ class Pushes:
         if tap.is_withdrawn:
             self.held[tap] = exchange
 
-    def report(self) -> Facts:
+    def report(self) -> PushReport:
         """Return {node: what is held for it}, the number of pushes so far, and that of the jobs among them."""
         labels = (
             (tap.caller, f"{exchange.label('reply') or exchange.title} arrives")

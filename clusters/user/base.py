@@ -34,7 +34,7 @@ from crosswind.system.description import Description, Hook
 from crosswind.system.interface import Fail, Node
 
 if TYPE_CHECKING:
-    from crosswind._records import NodeExit
+    from crosswind._records import LastMembers, NodeExit, RoleStatus
 
 START_TIMEOUT_S = 60.0
 # If a database has rejected the same SQL as wrong for this long, the start fails without further retries.
@@ -135,11 +135,8 @@ class Described(ABC):
     @abstractmethod
     async def still_harmed(self) -> list[str]: ...
 
-    async def last_members(self) -> Facts:
-        """Wait until all nodes list the same members again. Return {} if the membership was never changed.
-
-        Otherwise return {"members": {node: its member list or None}, "for_s": the timeout, "time_ns": the end time}.
-        """
+    async def last_members(self) -> LastMembers:
+        """Wait until all nodes list the same members again. Return {} if the membership was never changed."""
         return {}
 
     @cached_property
@@ -357,16 +354,15 @@ class Described(ABC):
     def _serving_leader(self) -> str | None:
         return self._leader if self._leader in self.layout.served and not self._sharded else None
 
-    async def statuses(self) -> dict[str, Facts]:
+    async def statuses(self) -> dict[str, RoleStatus]:
         """Return the status of each node that answers.
 
-        A status has "node", "boot" (its number of starts), "term", "role" and "leader". The role is "leader",
-        "follower", or "up" for a node that cannot lead.
+        The role is "leader", "follower", or "up" for a node that cannot lead.
         The terms are not the system's own. The harness makes them up: each node that newly claims to lead gets the
         next number. This method also updates `_leader` to the node with the highest term.
         """
         answers = await asyncio.gather(*map(self._ask_if_leader, self.nodes))
-        statuses = {}
+        statuses: dict[str, RoleStatus] = {}
         for name, leads in zip(self.nodes, answers, strict=True):
             if leads is None:  # The node does not answer.
                 continue

@@ -7,18 +7,27 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind._polling import until
 from crosswind.clusters.disks.of_nodes import STAYS_S
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import log_of
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.base import MISTAKES
 from crosswind.clusters.user.clients.client import describe
 from crosswind.clusters.user.roles import Roles
 from crosswind.system.description import Description, Hook
+
+if TYPE_CHECKING:
+    from crosswind._records import (
+        Disagreement,
+        LastMembers,
+        MemberReport,
+        MemberReports,
+        WipedStartReport,
+        WipeReport,
+    )
 
 # Deletes all that a node has written, besides its output. It runs in the directory that the cluster has made for the
 # node, and follows no link out of it.
@@ -52,7 +61,7 @@ class Members(Roles):
     def damaged_nodes(self) -> set[str]:
         return super().damaged_nodes() | self._wiped
 
-    async def wipe(self, name: str) -> Facts:
+    async def wipe(self, name: str) -> WipeReport:
         """Delete the files of a node that is down. Return how many held data, apart from settings and logs."""
         listing = await self.run_on(name, ["sh", "-c", FILES])
         paths = {line.removeprefix("./") for line in listing.stdout.decode(errors="replace").splitlines()}
@@ -62,7 +71,7 @@ class Members(Roles):
         await self._start_over(name, joins=False)
         return {"files": len(files)}
 
-    async def start_wiped(self, name: str) -> Facts:
+    async def start_wiped(self, name: str) -> WipedStartReport:
         await self._start_node(name)
         if await self._answers(name, STAYS_S):
             return {"runs": True, "said": ""}
@@ -74,7 +83,7 @@ class Members(Roles):
         """Ask some nodes in `asked` to remove the node `name`. Return "" if one accepts, or the first refusal."""
         self._removed.add(name)
         statuses = await self.statuses()
-        leaders = [node for node in asked if statuses.get(node, {}).get("role") == "leader"]
+        leaders = [node for node in asked if node in statuses and statuses[node]["role"] == "leader"]
         other_leaders = [node for node in leaders if node != name]
         random_other = self._random.choice([node for node in asked if node != name])
 
@@ -92,7 +101,7 @@ class Members(Roles):
                 return ""
         return first_refusal
 
-    async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
+    async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> MemberReports:
         """Remove a node from the membership, wait for the other nodes to agree, and kill it.
 
         The system may refuse to remove a running node, for example because other nodes have only just recovered. Then
@@ -118,13 +127,12 @@ class Members(Roles):
             has_left, lambda: f"{name} is still a member", what=f"{name} to leave the cluster"
         )
         killed = await self._ask("kill", names=[name])
+        report: MemberReport = killed[name]
         return {
-            name: killed[name]
-            | {"refused": refusal, "before": lists_before}
-            | agreement.result(name, "removed")
+            name: {**report, "refused": refusal, "before": lists_before, **agreement.result(name, "removed")}
         }
 
-    async def add_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
+    async def add_node(self, name: str, disturbed: Callable[[], bool] = bool) -> MemberReports:
         """Add a removed node again, with an empty disk, and wait for all nodes to agree.
 
         A new member may exit if it cannot find another member. It is then started again.
@@ -133,7 +141,7 @@ class Members(Roles):
         """
         removal = (await self.remove_node(name, disturbed))[name]  # nothing happens if it has left already
         await self._start_over(name, joins=True)
-        result: Facts = {"before": removal["members"]}
+        result: MemberReport = {"before": removal["members"]}
         agreement = _Agreement(self.options.catch_up_s, disturbed)
 
         async def has_joined() -> bool:
@@ -169,7 +177,7 @@ class Members(Roles):
         result["disagreements"] = removal["disagreements"] + result["disagreements"]
         return {name: result}
 
-    async def last_members(self) -> Facts:
+    async def last_members(self) -> LastMembers:
         """Wait until all nodes list the same members, and return their final lists.
 
         This last check is needed because a node may forget a change long after agreeing to it, such as at a restart.
@@ -279,10 +287,10 @@ class _Agreement:
         is_agreed = has_begun and is_complete and not self._lists_differ()
         return is_agreed or time.monotonic() - self._since_s > self._within_s
 
-    def result(self, node: str, change: str) -> Facts:
+    def result(self, node: str, change: str) -> MemberReport:
         """Return the last member lists, and a record of the disagreement if they differ."""
         members = dict(self._lists)
-        disagreement = {
+        disagreement: Disagreement = {
             "node": node,
             "change": change,
             "for_s": self._within_s,

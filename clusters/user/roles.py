@@ -29,7 +29,7 @@ from crosswind.system.interface import Node
 from crosswind.system.program import PlaceholderError
 
 if TYPE_CHECKING:
-    from crosswind._records import ProcessReports
+    from crosswind._records import ProcessReports, RoleStatus, ThrottleReports
 
 # The pause before a node that has ended is started again, if its role asks for that.
 RESTART_S = 0.2
@@ -136,17 +136,17 @@ class Roles(Described, Supervised):
         self._refuse_external(nodes)
         return await super().pause(nodes)
 
-    async def slow_down(self, node: str, share: float) -> Facts:
+    async def slow_down(self, node: str, share: float) -> ThrottleReports:
         self._refuse_external([node])
         return await self._ask("slow_down", name=node, share=share)
 
-    async def speed_up(self, node: str) -> Facts:
+    async def speed_up(self, node: str) -> ThrottleReports:
         return await self._ask("speed_up", name=node)
 
     def _as_peers(self) -> list[Node]:
         return list(self._peer_nodes.values())
 
-    async def statuses(self) -> dict[str, Facts]:
+    async def statuses(self) -> dict[str, RoleStatus]:
         """Return the nodes' statuses, with the current sizes of their logs.
 
         A report uses the sizes to find the log lines that were written at a given time.

@@ -8,10 +8,11 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Literal
+from typing import Literal, cast
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.proxies.gate import AdvanceReport, RequestReport
 from crosswind.clusters.proxies.taps import LATE_S
 
 
@@ -82,11 +83,16 @@ class Traps:
         """
         await self._ask("hold_steps", workers=list(workers), servers=dict(servers), pid=os.getpid())
 
-    async def advance(self, number: int | list[int] | None, *, keep_reply: bool, wait_s: float) -> Facts:
+    async def advance(
+        self, number: int | list[int] | None, *, keep_reply: bool, wait_s: float
+    ) -> AdvanceReport:
         """Release held requests, wait for the system to become idle, and return the state of all requests."""
-        return await self._ask("advance", timeout_s=60.0, number=number, keep_reply=keep_reply, wait_s=wait_s)
+        report = await self._ask(
+            "advance", timeout_s=60.0, number=number, keep_reply=keep_reply, wait_s=wait_s
+        )
+        return cast(AdvanceReport, report)
 
-    async def unasked(self, nodes: Sequence[str]) -> list[Facts]:
+    async def unasked(self, nodes: Sequence[str]) -> list[RequestReport]:
         """Return the requests that these nodes have sent by themselves; see `Gate.unasked`."""
         return list((await self._ask("unasked", nodes=list(nodes)))["requests"])
 

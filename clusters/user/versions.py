@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
@@ -16,6 +16,9 @@ from crosswind.clusters.user.base import MISTAKES, POLL_S
 from crosswind.clusters.user.layout import NODE
 from crosswind.clusters.user.roles import Roles
 from crosswind.system.description import Description, lacks
+
+if TYPE_CHECKING:
+    from crosswind._records import NodeVersions, ProgramReport
 
 EXAMPLE = 'versions = ("1.0", "1.1")'
 DOWNGRADES = (False, True, "while-mixed")
@@ -99,12 +102,12 @@ class Versions(Roles):
     def use_newest(self) -> None:
         self._current_versions = {name: versions[-1] for name, versions in self.versions.items()}
 
-    def version_facts(self) -> Facts:
+    def version_facts(self) -> dict[str, dict[str, NodeVersions]]:
         """Return {"versions": {node: {"first": initial version, "newest": newest version}}}.
 
         Only nodes with several versions are included. If there are none, return {}.
         """
-        by_node = {
+        by_node: dict[str, NodeVersions] = {
             name: {"first": self._current_versions[name], "newest": versions[-1]}
             for name, versions in self.versions.items()
             if len(versions) > 1
@@ -126,7 +129,7 @@ class Versions(Roles):
         version_index = self.versions[node].index(self._current_versions[node])
         return any(self.versions[peer].index(self._current_versions[peer]) < version_index for peer in peers)
 
-    async def program(self, node: str, *, wait: bool) -> Facts:
+    async def program(self, node: str, *, wait: bool) -> ProgramReport:
         reported: str | None = None
         if self._descriptions[node].version_of is not None:
             within_s = self.options.catch_up_s if wait else 0.0

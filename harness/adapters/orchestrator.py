@@ -9,9 +9,10 @@ import asyncio
 import itertools
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol, cast, runtime_checkable
 
 from crosswind._polling import until
+from crosswind._records import NodeStatus
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator import object_store, sites
@@ -277,7 +278,7 @@ class _Phases:
 
     def _settled(self) -> bool:
         """Return whether every node answers and has applied the log up to the highest commit index of any node."""
-        statuses = self._watch.status.values()
+        statuses = [cast(NodeStatus, status) for status in self._watch.status.values()]
         if len(statuses) < len(self._cluster.nodes):
             return False
         min_applied_index = min(int(status["applied_index"]) for status in statuses)

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from crosswind.checkers.run_facts import Rate
 from crosswind.harness.clients.auto_rate import AutoRate
 from crosswind.harness.clients.history_file import Entry
 from crosswind.harness.clients.recorder import Recorder
@@ -120,7 +121,7 @@ class RateMeter:
             before = after
         self._ended_ns = self._recorder.now_ns()
 
-    def facts(self) -> dict[str, Any]:
+    def facts(self) -> Rate:
         """Return the requested and reached rates, what limited them, and how busy the processes and the machine were.
 
         The `_busy` values are shares from 0 to 1. They and the latency cover only the time between faults.

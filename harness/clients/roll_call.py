@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any
 
 from crosswind.checkers.history import Op
+from crosswind.checkers.run_facts import FinalReads, RollCallFacts, StuckNode
 from crosswind.clusters.user.clients.threads import sleep
 from crosswind.harness.clients.drain import Drained
 from crosswind.harness.clients.fill import FEW_KEYS
@@ -55,18 +56,15 @@ class RollCall:
         self._unready = unready
         self._served = served
         self._manners_before: dict[str, dict[str, Manner]] = {}  # {probe: {node: manner}}
-        self._stuck: dict[str, dict[str, Any]] = {}
+        self._stuck: dict[str, StuckNode] = {}
         self._refusing_nodes: set[str] = set()  # nodes that refuse reads as followers
         self._callers: list[Caller] = []
         # The commits that the final reads still lacked at the deadline.
         self._lost_commits: list[dict[str, Any]] = []
 
     @property
-    def facts(self) -> dict[str, Any]:
-        """Return the results of the roll calls for the checkers, such as which nodes are stuck.
-
-        The entry "ok" counts the successful operations that the roll calls added to the history.
-        """
+    def facts(self) -> RollCallFacts:
+        """Return the results of the roll calls for the checkers, such as which nodes are stuck."""
         successes = sum(caller.ok for caller in self._callers)
         return {
             "nodes": list(self._nodes),
@@ -83,7 +81,7 @@ class RollCall:
         """Wait for each node to answer as it did before the faults, and record the nodes that miss the deadline."""
         await self._on_each_node(self._wait_until_healthy)
 
-    async def final_reads(self) -> dict[str, Any]:
+    async def final_reads(self) -> FinalReads:
         """Make the final reads at every node that serves clients.
 
         Return how many reads were wanted, how many were answered, and the history indices of their invocations.
@@ -120,7 +118,7 @@ class RollCall:
         answered_reads = [index for index in invocations if index is not None]
         drain_reads = [index for drain in drains for index in drain.ops]
         unfinished = [drain.unfinished for drain in drains if drain.unfinished]
-        summary: dict[str, Any] = {
+        summary: FinalReads = {
             "wanted": len(invocations) + len(drains),
             "answered": len(answered_reads) + len(drains) - len(unfinished),
             "ops": sorted(answered_reads + drain_reads),

@@ -22,10 +22,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from crosswind._polling import until
-from crosswind.checkers.run_facts import RunFacts
+from crosswind.checkers.run_facts import BackToBackFacts, RunFacts, StartedPair
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
 from crosswind.harness.injection.injector import SERVES_WITHIN_S, Injector
@@ -146,7 +146,7 @@ class BackToBack(Injector):
         self._attempted_kinds: set[str] = set()
         self._proven: Counter[str] = Counter()  # {kind: how many of its faults had a proven effect}
         # The pairs whose second fault began; see checkers/runs/pairs.py.
-        self._started_pairs: list[dict[str, Any]] = []
+        self._started_pairs: list[StartedPair] = []
         self._served_between: list[int] = []  # For each turn, how many operations succeeded since the last.
         # Why the faults have ended. It may also be "time", "unserved" or "stuck".
         self._end_reason = "stopped"
@@ -160,7 +160,7 @@ class BackToBack(Injector):
     def facts(self) -> RunFacts:
         """Return the injector's facts, plus the proven kinds and how many operations succeeded before each fault."""
         attempted = self._attempted_kinds
-        summary: dict[str, Any] = {
+        summary: BackToBackFacts = {
             "proven": {kind: self._proven[kind] for kind in self._kinds if self._proven[kind]},
             "unproven": [kind for kind in self._kinds if kind in attempted and not self._proven[kind]],
             "not_reached": [kind for kind in self._kinds if kind not in attempted],

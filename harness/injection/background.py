@@ -10,9 +10,10 @@ from collections import Counter, deque
 from collections.abc import Iterable
 from itertools import product
 from random import Random
-from typing import Any, cast
+from typing import cast
 
 from crosswind._polling import until
+from crosswind.checkers.run_facts import BackgroundAction
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
 from crosswind.harness.injection.injector import Injector
@@ -41,7 +42,7 @@ class Background:
         self._nemesis = plan.subject.nemesis(Maintenance.name)
         self._rng = Random(f"{plan.seed}/background")
         self._successes_after_last_action = 0
-        self.facts: dict[str, dict[str, Any]] = {
+        self.facts: dict[str, BackgroundAction] = {
             name: {"tried": 0, "succeeded": 0, "last": "the run ended before its turn", "spans_ns": []}
             for name in in_background(self._cluster.actions())
         }

@@ -18,8 +18,9 @@ import itertools
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Literal
 
-from crosswind.clusters.facts import Facts
+from crosswind.clusters.proxies.gate import RequestReport
 from crosswind.reports.exploration.order import RaceStep
 
 # The outcomes of a request that found nothing, or that failed.
@@ -38,7 +39,7 @@ class Request:
     facts: the proxy's latest report on the request. slept: whether the actor paused before sending it
     """
 
-    facts: Facts
+    facts: RequestReport
     actor: str
     slept: bool
     since_s: float = field(default_factory=time.monotonic)
@@ -53,7 +54,7 @@ class Request:
 
     @property
     def state(self) -> str:
-        return str(self.facts["state"])
+        return self.facts["state"]
 
     @property
     def kind(self) -> tuple[object, ...]:
@@ -189,7 +190,7 @@ def _count_similar(request: Request, taken: Sequence[Request]) -> int:
     for earlier in reversed(taken):
         if earlier.actor != request.actor:
             break
-        key = "label" if earlier.slept else "content"
+        key: Literal["label", "content"] = "label" if earlier.slept else "content"
         if earlier.facts[key] == request.facts[key]:
             count += 1
     return count

@@ -30,7 +30,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 
-from crosswind.clusters.facts import Facts
+from crosswind.clusters.proxies.gate import AdvanceReport, RequestReport
+from crosswind.clusters.proxies.pushes import PushReport
 from crosswind.harness.scripted.polling import (
     Request,
     function_polls,
@@ -134,7 +135,7 @@ class Sleeper:
     """
 
     actor: str
-    facts: Facts
+    facts: RequestReport
     is_worker: bool
     call: int
     at: int
@@ -167,7 +168,7 @@ class Trace:
     passed: set[tuple[str, str]] = field(default_factory=set)
     sleepers: list[Sleeper] = field(default_factory=list)
     missed_timer: bool = False
-    chores: list[Facts] = field(default_factory=list)
+    chores: list[RequestReport] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,7 +184,7 @@ class Stage:
     background: (role, statement) for what services send by themselves. These pass at once, and are no steps
     """
 
-    advance: Callable[[list[int], bool, float], Facts]
+    advance: Callable[[list[int], bool, float], AdvanceReport]
     start: Callable[[int], Future[object]]
     is_in_sleep: Callable[[int], bool]
     alike: Sequence[int]
@@ -239,12 +240,12 @@ class Schedule:
         # {connection: whether its current transaction contains a step of an actor}
         self._transaction_has_step: dict[int, bool] = {}
         # The proxies' latest report on pushes: {node: label} of those that are held, and two running counts.
-        self._pushes: Facts = {"held": {}, "pushed": 0, "jobs": 0}
+        self._pushes: PushReport = {"held": {}, "pushed": 0, "jobs": 0}
         # The actor whose timer the order has waited for.
         self._timer_actor = ""
         self.is_stopped = False
 
-    def run(self, unasked: Sequence[Facts] = ()) -> None:
+    def run(self, unasked: Sequence[RequestReport] = ()) -> None:
         """Take steps until the functions have ended and the workers are idle.
 
         The schedule ends early after MOST_STEPS choices, or when a fault lets the actors run freely.
@@ -459,7 +460,7 @@ class Schedule:
             originals.add(original)
         return tuple(duplicates)
 
-    def _note_possible_delays(self, choice: Choice, pushes_before: Facts) -> None:
+    def _note_possible_delays(self, choice: Choice, pushes_before: PushReport) -> None:
         """Record in the choice whether its step caused a push or queued a job, which another order could delay."""
         if choice.label.startswith(("PUBLISH", "NOTIFY")) and not (choice.mark or self._joined_numbers):
             self._await_push(pushes_before, _PUSH_S)
@@ -544,7 +545,7 @@ class Schedule:
         self._trace.left |= self._pushes == pushes_before
         self._settle()
 
-    def _await_push(self, pushes_before: Facts, within_s: float) -> None:
+    def _await_push(self, pushes_before: PushReport, within_s: float) -> None:
         until_s = time.monotonic() + within_s
         while self._pushes == pushes_before and not self.is_stopped and time.monotonic() < until_s:
             self._advance(wait_s=_POLL_INTERVAL_S)
@@ -709,7 +710,7 @@ class Schedule:
                 return
             self._advance(wait_s=_POLL_INTERVAL_S)
 
-    def _note_sleepers(self, unprompted_requests: Sequence[Facts]) -> None:
+    def _note_sleepers(self, unprompted_requests: Sequence[RequestReport]) -> None:
         """Record each request that a node has sent by itself before as a `Sleeper`, or as a chore of a worker."""
         trace = self._trace
         for report in unprompted_requests:
@@ -852,7 +853,7 @@ class Schedule:
 
     # Finding the actor that a request belongs to.
 
-    def _is_background(self, report: Facts) -> bool:
+    def _is_background(self, report: RequestReport) -> bool:
         """Return whether a request is background traffic, which a service sends by itself and which is not a step.
 
         Background traffic is a statement listed in `Stage.background`, or the COMMIT or ROLLBACK of a transaction that
@@ -878,7 +879,7 @@ class Schedule:
                 self._transaction_has_step[connection] = True
         return number in self._background_numbers
 
-    def _update_requests(self, reports: list[Facts], *, slept: bool) -> None:
+    def _update_requests(self, reports: list[RequestReport], *, slept: bool) -> None:
         """Update the workers' states and the open requests from the proxies' reports, one for each request.
 
         slept: whether the schedule had to wait for these reports, so that a new request has followed a pause
@@ -916,7 +917,7 @@ class Schedule:
             if request.state == "done":
                 del self._open_requests[number]
 
-    def _owner(self, report: Facts) -> str:
+    def _owner(self, report: RequestReport) -> str:
         """Return the actor that a new request most likely belongs to."""
         source = report["source"]
         last_moved = self._last_moved
@@ -1038,7 +1039,7 @@ class Schedule:
         self._trace.doubts[sentence] = None
 
 
-def _may_see(read: Facts, write: Facts) -> bool:
+def _may_see(read: RequestReport, write: RequestReport) -> bool:
     """Tell whether a read may depend on a write.
 
     For SQL, the read must mention a table that the write's label names. The read's label names only one table, so its
@@ -1052,7 +1053,7 @@ def _may_see(read: Facts, write: Facts) -> bool:
     return not set(tables).isdisjoint(re.findall(r"\w+", f"{read['label']} {read['statement']}".lower()))
 
 
-def _arrival_key(report: Facts) -> tuple[bool, bool, str, str]:
+def _arrival_key(report: RequestReport) -> tuple[bool, bool, str, str]:
     """Return the sort key for requests that arrived at the same time, since their arrival order is not reproducible.
 
     A message that needs no reply sorts first: its caller must have sent it before a request that blocks the caller.

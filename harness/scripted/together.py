@@ -11,7 +11,7 @@ from functools import cached_property
 from threading import Lock
 from typing import Any
 
-from crosswind.clusters.facts import Facts
+from crosswind.clusters.proxies.gate import AdvanceReport
 from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.errors import PlanError
@@ -210,7 +210,7 @@ class InOrder(Block):
     def steer(self, action: str, node: str) -> None:
         self._session.loop.do(self._traps.steer_pushes(action, node))
 
-    def advance(self, number: int | list[int] | None, keep_reply: bool, wait_s: float) -> Facts:
+    def advance(self, number: int | list[int] | None, keep_reply: bool, wait_s: float) -> AdvanceReport:
         return self._session.loop.do(self._traps.advance(number, keep_reply=keep_reply, wait_s=wait_s))
 
 

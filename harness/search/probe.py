@@ -8,7 +8,9 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import cast
 
+from crosswind._records import NodeStatus
 from crosswind.checkers.history import NEMESIS, History
 from crosswind.checkers.jobs.verdict import jobs
 from crosswind.checkers.linearizability import linearizability
@@ -215,7 +217,8 @@ def _offline_workers(trial: Trial) -> list[str]:
 
 def _describe_lagging_nodes(trial: Trial) -> str:
     """Describe the nodes that lag behind or do not answer. For each node that exited, add its first error."""
-    status = trial.watch.status if trial.watch is not None else {}
+    answers = trial.watch.status if trial.watch is not None else {}
+    status = {node: cast(NodeStatus, answer) for node, answer in answers.items()}
     committed = max((int(answer["commit_index"]) for answer in status.values()), default=0)
     # The exits are reversed so that each node's first exit is the one that stays in the dict.
     first_exits = {node_exit["node"]: node_exit for node_exit in reversed(trial.facts["exits"])}

@@ -177,7 +177,7 @@ async def _flip(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, li
     """
     killed = await cluster.kill([node], lose_unsynced=False)
     flipped = await cluster.flip_bit(node, step.options["pick"])
-    frame = flipped.get(node, {}).get("frame")  # the line number of the changed record
+    frame = flipped[node]["frame"] if node in flipped else None
     facts = {"ended": killed, "flipped": flipped}
     if frame is None:
         return facts, [f"{node} had no synced record to change"], ""

@@ -11,9 +11,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
+from crosswind._records import DamageReport, KeptDamageReport
 from crosswind.nemesis.evidence import conclude, ended, no_target, not_gone
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanRot, CanTellElections, Cluster, Evidence, Facts, Step
+from crosswind.nemesis.nemesis import CanRot, CanTellElections, Cluster, Evidence, Step
 from crosswind.nemesis.targets import aimed_at, drawn, find_leader, free
 
 WEIGHTS = {"flip-lead": 4, "cut-lead": 2, "flip": 1, "cut": 1}
@@ -30,17 +31,14 @@ class KnowsDamage(Cluster, Protocol):
 
 
 class CanDamage(CanRot, CanTellElections, KnowsDamage, Protocol):
-    async def damage(self, node: str, how: str, seed: int) -> Facts:
-        """Flip a bit ("flip") in a file of a node that is down, or cut a file short ("cut").
-        Facts: {"file", "offset", "size_bytes"} and for a flip "bit"; {} if there is no data."""
+    async def damage(self, node: str, how: str, seed: int) -> DamageReport:
+        """Flip a bit ("flip") in a file of a node that is down, or cut a file short ("cut")."""
 
     async def begin_nodes(self, nodes: Sequence[str]) -> None:
         """Start nodes, without waiting until they are ready."""
 
-    async def keep_damage(self, node: str) -> Facts:
-        """Wait until the node answers. If it refuses to start, undo the last damage where possible, and restart it.
-        Facts: {"was_read": bool, "refused": bool, "runs": bool}.
-        """
+    async def keep_damage(self, node: str) -> KeptDamageReport:
+        """Wait until the node answers. If it refuses to start, undo the last damage where possible, and restart it."""
 
 
 @dataclass(slots=True)
@@ -180,7 +178,7 @@ def _peers(cluster: Cluster, node: str) -> list[str]:
     return [other for other in cluster.nodes if cluster.roles[other] == cluster.roles[node]]
 
 
-def _describe(node: str, damage: Facts) -> str:
+def _describe(node: str, damage: DamageReport) -> str:
     if "bit" in damage:
         return f"flipped bit {damage['bit']} of byte {damage['offset']:,} in {damage['file']} of {node}"
     return f"cut {damage['file']} of {node} from {damage['size_bytes']:,} to {damage['offset']:,} bytes"

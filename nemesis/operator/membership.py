@@ -14,6 +14,7 @@ from itertools import combinations
 from typing import Protocol
 
 from crosswind._polling import until
+from crosswind._records import MemberLists, MemberReport, MemberReports
 from crosswind.nemesis import targets
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length
@@ -29,7 +30,7 @@ from crosswind.nemesis.evidence import (
     not_replaced,
 )
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanChangeMembers, CanCut, Cluster, Evidence, Facts, Link, Step
+from crosswind.nemesis.nemesis import CanChangeMembers, CanCut, Cluster, Evidence, Link, Step
 from crosswind.nemesis.process.kill import GAP_S
 from crosswind.nemesis.process.outages import take_down
 from crosswind.nemesis.targets import Chosen, choose_nodes, drawn, links_among
@@ -95,7 +96,7 @@ class Membership(BaseNemesis):
             active_faults.injected[step.number] = fault
             return await _remove_in_partition(cluster, fault, chosen.nodes[0], majority)
 
-        async def remove(nodes: tuple[str, ...]) -> Facts:
+        async def remove(nodes: tuple[str, ...]) -> MemberReports:
             return await cluster.remove_node(nodes[0], _disturbed(cluster, step))
 
         return await take_down(cluster, step, chosen, "removed", remove, _not_removed, _describe_members)
@@ -110,7 +111,7 @@ class Membership(BaseNemesis):
             removed_nodes = list(begun.nodes)
             inject_evidence = begun
 
-        added: Facts = {}
+        added: MemberReports = {}
         for node in removed_nodes:
             active_faults.silence([node], "down")
             added |= await cluster.add_node(node, _disturbed(cluster, step))
@@ -262,7 +263,7 @@ def _disturbed(cluster: Cluster, step: Step) -> Callable[[], bool]:
     )
 
 
-def _not_removed(facts: Facts, nodes: Sequence[str]) -> list[str]:
+def _not_removed(facts: MemberReports, nodes: Sequence[str]) -> list[str]:
     """Return complaints unless the node was a member before, has exited, and is now in no other node's member list."""
     ((node, node_facts),) = facts.items()
     was_member = any(node in members for members in node_facts["before"].values())
@@ -275,7 +276,7 @@ def _not_removed(facts: Facts, nodes: Sequence[str]) -> list[str]:
     return complaints
 
 
-def _not_added(facts: Facts, nodes: Sequence[str]) -> list[str]:
+def _not_added(facts: MemberReports, nodes: Sequence[str]) -> list[str]:
     """Return a complaint for each member list that lacks one of the nodes."""
     complaints = []
     for node_facts in facts.values():
@@ -284,7 +285,7 @@ def _not_added(facts: Facts, nodes: Sequence[str]) -> list[str]:
     return complaints
 
 
-def _agreed_members(node_facts: Facts) -> dict[str, list[str]]:
+def _agreed_members(node_facts: MemberReport) -> MemberLists:
     """Return each node's list of members, or {} if the nodes disagree.
 
     A disagreement is reported as a bug of the system, so it must not also count as missing proof of the fault.
@@ -292,7 +293,7 @@ def _agreed_members(node_facts: Facts) -> dict[str, list[str]]:
     return {} if node_facts.get("disagreements") else node_facts["members"]
 
 
-def _describe_members(facts: Facts) -> str:
+def _describe_members(facts: MemberReports) -> str:
     """Describe which members the nodes report, and why a node had to be killed before its removal."""
     all_members: set[str] = set()
     for node_facts in facts.values():

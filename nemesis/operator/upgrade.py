@@ -12,6 +12,7 @@ from pathlib import PurePosixPath
 from random import Random
 from typing import Protocol
 
+from crosswind._records import ProgramReport
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import CALM_AT_END_S, FIRST_S, PICK, choose, draw_pick, steps
 from crosswind.nemesis.does import About, Does
@@ -46,10 +47,8 @@ class CanUpgrade(CanKill, Protocol):
     def can_downgrade(self, node: str) -> bool:
         """Return whether the system allows this node to return to its previous version now."""
 
-    async def program(self, node: str, *, wait: bool) -> Facts:
-        """Return which program a node runs: {"code": {checksum: path}, "reported": version}.
-
-        "code" lists the files that the node's processes run. "reported" is the version that the node reports, or None.
+    async def program(self, node: str, *, wait: bool) -> ProgramReport:
+        """Return which program a node runs.
 
         wait: retry for a while if the node does not answer
         """
@@ -143,7 +142,7 @@ class Upgrade(BaseNemesis):
         if node not in _next_nodes(cluster, step.aim, direction):
             return conclude((), {}, [f"another upgrade has moved {node} meanwhile"], "")
 
-        old_program = {}
+        old_program: Facts = {}
 
         async def stop(nodes: Sequence[str]) -> Facts:
             """Record which program the node runs, then stop it. At this point no other fault can end the node."""
@@ -225,7 +224,9 @@ def _why_no_node(direction: int) -> str:
     return "no node has a newer version to go to" if direction > 0 else "no node may go back (can_downgrade)"
 
 
-def _proof(old_version: str, new_version: str, before: Facts, after: Facts) -> tuple[str, str]:
+def _proof(
+    old_version: str, new_version: str, before: ProgramReport, after: ProgramReport
+) -> tuple[str, str]:
     """Return (proof that the node runs the new version, reason to believe that it does not).
 
     At least one of the two texts is empty.

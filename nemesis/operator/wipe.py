@@ -15,6 +15,7 @@ from random import Random
 from typing import Protocol
 
 from crosswind._polling import until
+from crosswind._records import WipedStartReport, WipeReport
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.disk.lasting_rot import KnowsDamage, candidates
 from crosswind.nemesis.does import About, Does
@@ -35,12 +36,11 @@ SERVE_TIMEOUT_FACTOR = 4
 class CanWipe(CanChangeMembers, KnowsDamage, Protocol):
     """A cluster that can delete a node's files. Changing its members also needs the capability "members"."""
 
-    async def wipe(self, node: str) -> Facts:
-        """Delete the files of a node that is down. It is one of `damaged_nodes` until it is added as a new member.
-        Facts: {"files": how many of them may have held its data}."""
+    async def wipe(self, node: str) -> WipeReport:
+        """Delete the files of a node that is down. It is one of `damaged_nodes` until it is added as a new member."""
 
-    async def start_wiped(self, node: str) -> Facts:
-        """Start the node, and wait until it answers or ends. Facts: {"runs": bool, "said": its last line if not}."""
+    async def start_wiped(self, node: str) -> WipedStartReport:
+        """Start the node, and wait until it answers or ends."""
 
 
 class Wipe(BaseNemesis):
@@ -109,7 +109,7 @@ class Wipe(BaseNemesis):
             return begun
 
         started = await cluster.start_wiped(node)
-        facts = {"started": started}
+        facts: Facts = {"started": started}
         is_lost = False
         if started["runs"]:
             outcome = "it runs again, without data"

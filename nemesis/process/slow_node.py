@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from random import Random
 from typing import Any, Protocol
 
+from crosswind._records import ThrottleReports
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, draw_pick
 from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, incomplete, no_target
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import Cluster, Evidence, Facts, Range, Step
+from crosswind.nemesis.nemesis import Cluster, Evidence, Range, Step
 from crosswind.nemesis.targets import Chosen, choose_nodes
 
 WEIGHTS = {"leader": 2, "one": 1}
@@ -24,20 +24,15 @@ MAX_SHARE = 0.5
 
 
 class CanThrottle(Cluster, Protocol):
-    """A cluster that can limit a node's CPU time.
+    """A cluster that can limit a node's CPU time."""
 
-    Its methods return these facts for each node, counted since the call of `slow_down`:
-    "slices" is how often the node was allowed to run, "ran_ms" is the total time that it ran,
-    and "stood_ms" is the total time that it was stopped.
-    """
-
-    async def slow_down(self, node: str, share: float) -> Facts:
+    async def slow_down(self, node: str, share: float) -> ThrottleReports:
         """Let the node run only for the fraction `share` of the time. The limit also applies after a restart.
 
         Return when the limit has taken effect, or after 2 s.
         """
 
-    async def speed_up(self, node: str) -> Facts:
+    async def speed_up(self, node: str) -> ThrottleReports:
         """Remove the node's CPU limit. A node that another fault has paused stays paused."""
 
 
@@ -68,7 +63,7 @@ class SlowNode(BaseNemesis):
         return _evidence(chosen, await cluster.speed_up(chosen.nodes[0]))
 
 
-def _evidence(chosen: Chosen, facts: Mapping[str, Facts]) -> Evidence:
+def _evidence(chosen: Chosen, facts: ThrottleReports) -> Evidence:
     """Return the fault's evidence. It is proven if the node ran in several time slices, but was mostly stopped."""
     (node,) = chosen.nodes
     node_facts = facts.get(node)

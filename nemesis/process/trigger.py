@@ -8,17 +8,17 @@ Nodes send votes only during elections, so this nemesis cuts links for a while t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Protocol
 
+from crosswind._records import TriggerReport
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
 from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanCut, CanTrigger, Evidence, Facts, Link, Range, Setting, Step
+from crosswind.nemesis.nemesis import CanCut, CanTrigger, Evidence, Link, Range, Setting, Step
 from crosswind.nemesis.process.kill import LOSE_UNSYNCED
 from crosswind.nemesis.targets import choose_nodes, links_among, links_of
 
@@ -139,9 +139,9 @@ async def _mend_links(cluster: CanStir, armed: _Armed) -> None:
         await cluster.mend(links)
 
 
-def _evidence(cluster: CanStir, step: Step, facts: Facts) -> Evidence:
+def _evidence(cluster: CanStir, step: Step, report: TriggerReport) -> Evidence:
     """Return the fault's evidence. It is proven if the trigger killed at least one node, and killed nodes restarted."""
-    kills: Sequence[Mapping[str, Any]] = facts["fired"]
+    kills = report["fired"]
     silenced = in_force(cluster).silenced
     nodes = list(dict.fromkeys(kill["node"] for kill in kills))
     # A node that still has its old pid has not restarted. That is no complaint if another fault holds it down.
@@ -154,4 +154,6 @@ def _evidence(cluster: CanStir, step: Step, facts: Facts) -> Evidence:
         missing_event = "saved a snapshot" if step.target == "save" else f"sent a {step.target} message"
         complaints = [f"no node {missing_event}"]
     event = "saving a snapshot" if step.target == "save" else f"sending a {step.target}"
-    return conclude(nodes, facts, complaints, f"killed after {event}: {', '.join(nodes)}; started again")
+    return conclude(
+        nodes, dict(report), complaints, f"killed after {event}: {', '.join(nodes)}; started again"
+    )

@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.loop import VirtualLoop
 from crosswind.clusters.orchestrator.simulation.knobs import MS
 from crosswind.clusters.orchestrator.simulation.network import Network, Pair
@@ -19,7 +18,15 @@ from crosswind.clusters.orchestrator.simulation.watching import Watching
 from crosswind.system.orchestrator.raft.messages import Message, RequestVote, RequestVoteReply
 
 if TYPE_CHECKING:
-    from crosswind._records import CutReports, DiskReports, ProcessReports
+    from crosswind._records import (
+        ClockReports,
+        CutReports,
+        DiskReports,
+        FrameReports,
+        ProcessReports,
+        TriggeredKill,
+        TriggerReport,
+    )
 
 SEEN_WITHIN_S = 2.0
 POLL_S = 0.025
@@ -30,14 +37,14 @@ class Trigger:
     """A fault that crashes a node when it sends a certain kind of message.
 
     most:  the maximum number of crashes
-    fired: {"node", "at_ns", "was_pid", "lost_bytes"} of each crash
+    fired: the crashes so far
     """
 
     kind: str
     most: int
     down_ms: float
     lose_unsynced: bool
-    fired: list[Facts] = field(default_factory=list)
+    fired: list[TriggeredKill] = field(default_factory=list)
 
 
 class Harms:
@@ -130,7 +137,9 @@ class Harms:
 
     # Crashes at a message.
 
-    async def arm(self, number: int, kind: str, *, most: int, down_ms: float, lose_unsynced: bool) -> Facts:
+    async def arm(
+        self, number: int, kind: str, *, most: int, down_ms: float, lose_unsynced: bool
+    ) -> TriggerReport:
         """Set a trigger that kills a node right after it sends a message of this kind (node.KINDS).
 
         Pre-vote messages do not fire the trigger. A killed node starts again after `down_ms`. The trigger fires at
@@ -139,11 +148,8 @@ class Harms:
         self._triggers[number] = Trigger(kind, most, down_ms, lose_unsynced)
         return {"fired": []}
 
-    async def disarm(self, number: int) -> Facts:
-        """Remove a trigger once it has killed a node, or after 2 s. Then wait for the killed nodes to start.
-
-        Facts: {"fired": [{"node", "at_ns", "was_pid", "pid" (now), "lost_bytes"}]}.
-        """
+    async def disarm(self, number: int) -> TriggerReport:
+        """Remove a trigger once it has killed a node, or after 2 s. Then wait for the killed nodes to start."""
         trigger = self._triggers[number]
         await self._wait_until(SEEN_WITHIN_S, lambda: bool(trigger.fired))
         del self._triggers[number]
@@ -169,11 +175,15 @@ class Harms:
             if node.name in self._killed_by_trigger or would_lose_majority:
                 continue
             self._killed_by_trigger.add(node.name)
-            crash = {"node": node.name, "at_ns": self.loop.now_ns, "was_pid": self._pid(node.name)}
+            crash: TriggeredKill = {
+                "node": node.name,
+                "at_ns": self.loop.now_ns,
+                "was_pid": self._pid(node.name),
+            }
             trigger.fired.append(crash)
             self.loop.at(self.loop.now_ns, self._kill_by_trigger, node, trigger, crash)
 
-    def _kill_by_trigger(self, node: SimNode, trigger: Trigger, crash: Facts) -> None:
+    def _kill_by_trigger(self, node: SimNode, trigger: Trigger, crash: TriggeredKill) -> None:
         """Kill a node, right after the step that sent the message."""
         self._end_period()
         crash["lost_bytes"] = node.crash(lose_unsynced=trigger.lose_unsynced)
@@ -215,7 +225,7 @@ class Harms:
         self._end_period()
         return {node: {"slow_syncs": disk.slow_syncs}}
 
-    async def flip_bit(self, node: str, pick: float) -> Facts:
+    async def flip_bit(self, node: str, pick: float) -> FrameReports:
         """Flip one bit in a synced record or in the snapshot of a node that is down.
 
         pick: a number from 0 up to 1 that chooses the line
@@ -226,7 +236,7 @@ class Harms:
             self._flipped.add(node)
         return {node: {"frame": frame}}
 
-    async def restore_disk(self, node: str, frame: int) -> Facts:
+    async def restore_disk(self, node: str, frame: int) -> FrameReports:
         """Restore the record that `flip_bit` has damaged."""
         self._nodes[node].disk.mend(frame)
         self._flipped.discard(node)
@@ -240,14 +250,14 @@ class Harms:
 
     # Clocks.
 
-    async def skew(self, node: str, share: float) -> Facts:
+    async def skew(self, node: str, share: float) -> ClockReports:
         """Multiply the rate of a node's monotonic clock by 1 + `share`. The clock never jumps backwards."""
         sim_node = self._nodes[node]
         sim_node.skew(share)
         self._skewed[node] = self.loop.now_ns, sim_node.local_ns()
         return {node: {"share": share}}
 
-    async def unskew(self, node: str) -> Facts:
+    async def unskew(self, node: str) -> ClockReports:
         """End a node's clock skew. Return how long the skew lasted, and how much time the clock gained."""
         sim_node = self._nodes[node]
         began_ns, began_local_ns = self._skewed.pop(node)

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
@@ -27,6 +27,9 @@ from crosswind.clusters.user.backends.hosts import HostsCluster
 from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.system.description import Description, is_package, lacks
 from crosswind.system.interface import Address, Node
+
+if TYPE_CHECKING:
+    from crosswind._records import MachineReport
 
 
 def abilities(system: Description, needs: Collection[str]) -> list[str]:
@@ -108,11 +111,8 @@ class SshCluster(HasNetwork, SystemCluster):
     def check_disks(cls) -> None:
         """Do nothing: the disks are on the remote machines, which are checked when they are connected."""
 
-    def machines(self) -> Facts:
-        """Return {node: facts about its machine} for the report.
-
-        The fact "lost" is the reason why the harness stopped using the machine, or "".
-        """
+    def machines(self) -> dict[str, MachineReport]:
+        """Return {node: facts about its machine} for the report."""
         return {
             node: {
                 "name": connection.name,

@@ -28,7 +28,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import NamedTuple
 
-from crosswind.clusters.facts import Facts
+from crosswind.clusters.proxies.gate import RequestReport
 from crosswind.harness.explore.search.queue import Round
 from crosswind.harness.scripted.schedule import MOST_POLLS, NAMES, POLLING_S, Choice
 from crosswind.nemesis.nemesis import CLIENT
@@ -665,7 +665,7 @@ def _function_requests(run: Sequence[Choice]) -> list[Choice]:
     return [choice for choice in run if choice.is_request and choice.actor in set(NAMES)]
 
 
-def _may_disturb(write: Facts, compound: Facts) -> bool:
+def _may_disturb(write: RequestReport, compound: RequestReport) -> bool:
     """Tell whether a statement's effect can show in the middle of one that reads and writes."""
     if not (compound["is_compound"] and (write["writes"] or write["is_compound"])):
         return False
@@ -689,7 +689,7 @@ def _accesses(choice: Choice) -> list[_Access]:
     if choice.request is None:
         return []
     request = choice.request.facts
-    return [_Access(request["target"], table, request["writes"]) for table in request["touches"] or [None]]
+    return [_Access(request["target"], table, request["writes"]) for table in request["touches"] or (None,)]
 
 
 def _conflict(ours: Sequence[_Access], theirs: Sequence[_Access], *, or_reads: bool = False) -> bool:

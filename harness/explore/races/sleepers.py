@@ -12,7 +12,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 
-from crosswind.clusters.facts import Facts
+from crosswind.clusters.proxies.gate import RequestReport
 from crosswind.harness.explore.races.timers import Timers
 from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.scripted.schedule import NAMES, PATIENCE_S, TIMER_S, Sleeper, Trace
@@ -33,7 +33,7 @@ class Sleepers:
         self._may_see = timers.may_see
         self._is_thorough = is_thorough
         # The requests that workers send by themselves, and that conflict with a function.
-        self._chores: dict[_Kind, Facts] = {}
+        self._chores: dict[_Kind, RequestReport] = {}
         self._run_count = 0  # of the orders that did not wait
         self._sleep_counts = Counter[str]()  # in how many of those runs each actor had no step ready
         self._step_counts = Counter[_Kind]()  # in how many of them each background request was a step
@@ -145,5 +145,5 @@ def _background_steps(trace: Trace) -> set[_Kind]:
     }
 
 
-def _kind(facts: Facts) -> _Kind:
+def _kind(facts: RequestReport) -> _Kind:
     return facts["target"], facts["label"], facts["statement"]

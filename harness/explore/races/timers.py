@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from crosswind.clusters.facts import Facts
+from crosswind.clusters.proxies.gate import RequestReport
 from crosswind.harness.scripted.schedule import NAMES, Choice, Trace
 from crosswind.reports.account import Effect
 
@@ -53,7 +53,7 @@ class Timers:
         self._last_kinds = kinds
         return not kinds <= self._regular_kinds
 
-    def conflicts(self, facts: Facts) -> bool:
+    def conflicts(self, facts: RequestReport) -> bool:
         """Tell whether a request uses data of a function, and one of the two writes it."""
         if _locations(facts):
             shared = _locations(facts) & self._touched.keys()
@@ -61,7 +61,7 @@ class Timers:
             shared = {(server, table) for server, table in self._touched if server == facts["target"]}
         return any(facts["writes"] or self._touched[location] for location in shared)
 
-    def may_see(self, facts: Facts) -> bool:
+    def may_see(self, facts: RequestReport) -> bool:
         """Tell whether a request reads from a server to which a function writes.
 
         The tables are not compared, since views, joins, scans and undeclared keys hide what a request really reads.
@@ -85,6 +85,6 @@ class Timers:
             )
 
 
-def _locations(facts: Facts) -> set[tuple[str, int]]:
+def _locations(facts: RequestReport) -> set[tuple[str, int]]:
     """Return the server and each table or key that a request uses."""
     return {(facts["target"], table) for table in (*facts["touches"], *facts.get("script_keys", ()))}
