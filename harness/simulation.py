@@ -69,6 +69,7 @@ def cluster_of(plan: Plan, clock: VirtualClock, tuned: Tuning, *, keeps_events: 
     return SimCluster(
         plan.seed,
         nodes=plan.nodes,
+        distances=plan.distances,
         knobs=tuned.knobs,
         keeps_events=keeps_events,
         watch=Watchdog if tuned.inside else None,

@@ -25,6 +25,7 @@ from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.orchestrator import compose, launch, node_files, sites
 from crosswind.clusters.orchestrator.deployment import START_TIMEOUT_S, Deployment
+from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.observer import Observed
 from crosswind.clusters.orchestrator.remote import RemoteClient, RemoteObserver
 from crosswind.clusters.proxies.links import CutKind
@@ -42,6 +43,7 @@ class DockerCluster(Observed, HasDisks):
     """Three control-plane nodes, four workers, the gateway and the object store, each in a container.
 
     cross_cloud_ms: the one-way delay between clouds
+    distances:      the round trip for each pair of clouds, in place of `cross_cloud_ms`
     data_dir:       the directory for measurements of the host's lag and for the stderr of helper processes
     mutant:         the planted bug with which the control plane starts
     store:          ignored, because this cluster always has an object store
@@ -71,6 +73,7 @@ class DockerCluster(Observed, HasDisks):
         *,
         nodes: int = 3,
         cross_cloud_ms: float = 25.0,
+        distances: Distances | None = None,
         data_dir: Path,
         mutant: str | None = None,
         store: bool = True,
@@ -89,13 +92,16 @@ class DockerCluster(Observed, HasDisks):
         self.cluster_id = f"docker-{seed}"
         self._data_dir = data_dir.absolute()
         _, *python_arguments = launch.node_command(mutant)  # A container has its own Python.
+        distances = distances or Distances.equal(2 * cross_cloud_ms)
         self._env = {
             "CLUSTER_ID": self.cluster_id,
             "EVENT_LOG": "on",
             "RAFT_SEED": str(seed),
             "WORKER_SEED": str(seed),
             "GATEWAY_SEED": str(seed),
-            "CROSS_CLOUD_LATENCY_MS": f"{2 * cross_cloud_ms:g}",  # This variable is the round-trip time.
+            "CROSS_CLOUD_LATENCY_MS": f"{distances.aws_gcp_ms:g}",
+            "AZURE_LATENCY_MS": f"{distances.aws_azure_ms:g}",
+            "GCP_AZURE_LATENCY_MS": f"{distances.gcp_azure_ms:g}",
             "CP_COMMAND": " ".join(["python", *python_arguments]),
             **(env or {}),
         }

@@ -21,6 +21,7 @@ from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.clusters.machine.supervisor_client import last_lines, python_env
 from crosswind.clusters.orchestrator import launch, node_files, object_store, sites
+from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.launch import ProcessLocation
 from crosswind.clusters.orchestrator.observer import Observed, Observer
 from crosswind.clusters.process.supervised import Supervised
@@ -41,6 +42,7 @@ class LocalCluster(Observed, Supervised):
     """A cluster of 1, 3 or 5 control-plane nodes in three clouds. If `workers` is true, it also has four workers.
 
     cross_cloud_ms: the one-way delay between clouds. Links within a cloud have no delay
+    distances:      the round trip for each pair of clouds, in place of `cross_cloud_ms`
     delays_ms:      {(source, destination): one-way delay} for links that differ from that default
     data_dir:       has one subdirectory for each node's data. It is kept after the cluster stops
     mutant:         the planted bug with which the control plane starts (system/orchestrator/mutants)
@@ -71,6 +73,7 @@ class LocalCluster(Observed, Supervised):
         nodes: int = 3,
         workers: bool = True,
         cross_cloud_ms: float = 25.0,
+        distances: Distances | None = None,
         delays_ms: Mapping[Pair, float] | None = None,
         data_dir: Path,
         mutant: str | None = None,
@@ -93,7 +96,11 @@ class LocalCluster(Observed, Supervised):
         self._seed = seed
         # The pairs (source, destination) in which the source opens connections.
         self._connections = sites.dials(self.nodes, self.workers, self.services)
-        self._delays_ms = dict.fromkeys(sites.cross_cloud(self._connections), cross_cloud_ms)
+        distances = distances or Distances.equal(2 * cross_cloud_ms)
+        self._delays_ms = {
+            (a, b): distances.one_way_ms(sites.cloud(a), sites.cloud(b))
+            for a, b in sites.cross_cloud(self._connections)
+        }
         self._delays_ms.update(delays_ms or {})
         self._data_dir = data_dir.absolute()
         self._mutant = mutant
@@ -129,8 +136,7 @@ class LocalCluster(Observed, Supervised):
         """
         try:
             await self._open()
-            # The supervisor measures the host's lag, so that delays of the host are not blamed on the system.
-            await self._ask("measure", path=str(self._data_dir / host.LAG))
+            await self.measure_host()
             names = [*self.nodes, *self.workers, *self.services]
             await self._start_all(names, until_serving=[*self.nodes, *self.services])
             for service in self.services:
@@ -138,6 +144,10 @@ class LocalCluster(Observed, Supervised):
         except BaseException:
             await self.stop()
             raise
+
+    async def measure_host(self) -> None:
+        """Have the supervisor measure the host's lag, so that delays of the host are not blamed on the system."""
+        await self._ask("measure", path=str(self._data_dir / host.LAG))
 
     async def stop(self) -> None:
         """End every process and close every link. Idempotent."""

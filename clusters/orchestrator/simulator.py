@@ -19,6 +19,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import observer, sites
+from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.simulation.draws import Draws
 from crosswind.clusters.orchestrator.simulation.executors import SimExecutor
 from crosswind.clusters.orchestrator.simulation.harms import POLL_S, Harms
@@ -102,6 +103,7 @@ class SimCluster(Harms):
         *,
         nodes: int = 3,
         cross_cloud_ms: float = 25.0,
+        distances: Distances | None = None,
         knobs: Knobs | None = None,
         keeps_events: bool = True,
         watch: Callable[..., Watching] | None = None,
@@ -127,7 +129,7 @@ class SimCluster(Harms):
         # Each step is (time in ns, the node's number, the kind of step, a detail); see `trace`.
         self.steps: list[tuple[int, int, int, int]] | None = [] if keeps_events else None
 
-        self.network = Network(self.loop, seed, knobs, cross_cloud_ms)
+        self.network = Network(self.loop, seed, knobs, distances or Distances.equal(2 * cross_cloud_ms))
         self._nodes: dict[str, SimNode] = {}
         # The observer must exist before the nodes, because each node passes it to its checks.
         self.watching = watch(self.nodes, self._term_at, self._terms) if watch is not None else None

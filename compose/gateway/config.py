@@ -62,10 +62,11 @@ def from_env(env: Mapping[str, str]) -> Config:
     sites = _read(env, "SITES", lambda text: _sites(text, subnet))
     cross_ms = _read(env, "CROSS_CLOUD_LATENCY_MS", _milliseconds, "50")
     azure_ms = _read(env, "AZURE_LATENCY_MS", _milliseconds, str(cross_ms))
+    gcp_azure_ms = _read(env, "GCP_AZURE_LATENCY_MS", _milliseconds, str(azure_ms))
     return Config(
         subnet=subnet,
         sites=sites,
-        round_trip_ms={pair: azure_ms if "azure" in pair else cross_ms for pair in CLOUD_PAIRS},
+        round_trip_ms={("aws", "gcp"): cross_ms, ("aws", "azure"): azure_ms, ("gcp", "azure"): gcp_azure_ms},
         jitter_ms=_read(env, "JITTER_MS", _milliseconds, "0"),
         seed=env.get("GATEWAY_SEED") or "0",
         backend=_read(env, "GATEWAY_BACKEND", _backend, "auto"),

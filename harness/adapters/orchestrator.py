@@ -165,6 +165,7 @@ class Orchestrator(System[Clouds]):
         return CLUSTERS[plan.cluster](
             plan.seed,
             nodes=plan.nodes,
+            distances=plan.distances,
             data_dir=scratch,
             mutant=plan.mutant,
             store=plan.needs_store,

@@ -15,6 +15,7 @@ from typing import Any, Literal, NamedTuple, Protocol, cast
 from crosswind.checkers.transactions import MODELS
 from crosswind.checkers.transactions.consistency import split_names
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.process.wall_clocks import check as check_clocks
 from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import (
@@ -103,6 +104,7 @@ class Plan:
     turns: tuple[str, ...] = field(default=(), kw_only=True)
     background_maintenance: bool = field(default=False, kw_only=True)
     sql_variations: str | None = field(default=None, kw_only=True)
+    round_trip_ms: str | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         """Check the options, and bring them into their normal form. Raises PlanError."""
@@ -136,6 +138,7 @@ class Plan:
         self._check_numbers()
         self._check_background_maintenance()
         self._check_sql_variations()
+        self._check_round_trip()
         self._check_shape()
         self._check_shared_run()
         self._check_orchestrator_options()
@@ -317,6 +320,22 @@ class Plan:
             known("sql-variations", name, variations.VARIATIONS)
         self._set("sql_variations", variations.joined(names))
 
+    def _check_round_trip(self) -> None:
+        """Check the distances between the clouds, and store them in their normal form."""
+        if self.round_trip_ms is None:
+            return
+        option = f"--round-trip-ms={self.round_trip_ms}"
+        if self.system != ORCHESTRATOR:
+            raise PlanError(f"{option}: only the orchestrator has clouds; for delays, use --nemesis=latency")
+        if self.attach:
+            raise PlanError(
+                f"--attach {option}: a running cluster keeps its distances; leave out one of the two flags"
+            )
+        try:
+            self._set("round_trip_ms", str(Distances.parse(str(self.round_trip_ms))))
+        except ValueError as error:
+            raise PlanError(f"{option}: {error}") from None
+
     def _check_shape(self) -> None:
         """Check the options for keys, value sizes and the quiet time, if they differ from their defaults."""
         for name, number_type, minimum, maximum in (
@@ -359,6 +378,11 @@ class Plan:
     def workloads(self) -> tuple[str, ...]:
         """Return the workloads of the run. There is usually only one."""
         return shapes.names_in(self.workload)
+
+    @property
+    def distances(self) -> Distances:
+        """Return the round trips between the orchestrator's clouds."""
+        return Distances() if self.round_trip_ms is None else Distances.parse(self.round_trip_ms)
 
     @property
     def shape(self) -> Shape:
@@ -434,6 +458,8 @@ class Plan:
         ]
         if self.nodes != NODES:
             parts.append(f"n{self.nodes}")
+        if self.round_trip_ms is not None:
+            parts.append(f"rtt{self.distances.short_name}")
         if self.mutant is not None:
             parts.append(self.mutant.rpartition(":")[2])
         return "-".join(parts)

@@ -42,7 +42,7 @@ GROUPS = {
     "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION sql-variations=NAMES client-processes",
     "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS",
     "where the nodes run": "network=KIND ssh=MACHINES",
-    "only for the included orchestrator": "cluster=KIND attach mutant=NAME",
+    "only for the included orchestrator": "cluster=KIND round-trip-ms=MS attach mutant=NAME",
 }
 _ENTRIES = [entry for group in GROUPS.values() for entry in group.split()]
 _METAVARS = dict(entry.split("=") for entry in _ENTRIES if "=" in entry)
@@ -165,6 +165,12 @@ OPTIONS = (
     ),
     Option(
         "cluster", str, True, "where the orchestrator runs: local (default), docker or simulator", asks=True
+    ),
+    Option(
+        "round-trip-ms",
+        str,
+        True,
+        "the distance between the clouds (default 50), or for each pair: aws-gcp:20+aws-azure:80+gcp-azure:150",
     ),
     Option("seed", _INT, True, "decides every random choice (default: drawn, and printed)"),
     Option(

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, cast
 
 from crosswind.clusters.machine.loop import VirtualLoop
+from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.simulation.draws import SCALE, bits, key
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.sites import cloud
@@ -95,10 +96,10 @@ class Link:
 class Network:
     """Carries messages between sites. Each link uses its own random numbers to decide on loss and delay."""
 
-    def __init__(self, loop: VirtualLoop, seed: int, knobs: Knobs, cross_cloud_ms: float) -> None:
+    def __init__(self, loop: VirtualLoop, seed: int, knobs: Knobs, distances: Distances) -> None:
         self._loop = loop
         self._seed = seed
-        self._cross_cloud_ns = int(cross_cloud_ms * MS)
+        self._distances = distances
         self._jitter_ns = int(knobs.jitter_ms * MS)
         self._samples_ns = [int(ms * MS) for ms in knobs.link_samples_ms]
         self._links: dict[Pair, Link] = {}
@@ -106,7 +107,8 @@ class Network:
     def link(self, src: str, dst: str) -> Link:
         link = self._links.get((src, dst))
         if link is None:
-            base_ns = NEAR_NS if cloud(src) == cloud(dst) else self._cross_cloud_ns
+            # Even without a distance, a message takes as long as within a cloud.
+            base_ns = max(NEAR_NS, int(self._distances.one_way_ms(cloud(src), cloud(dst)) * MS))
             link = self._links[src, dst] = Link(key(self._seed, "link", src, dst), base_ns, self._jitter_ns)
         return link
 
