@@ -28,8 +28,8 @@ nemesis: $(VENV)/.run ## run the default matrix of workloads and faults on a loc
 nemesis-docker: setup ## one workload under the same faults in containers (needs a Docker engine: make engine build)
 	$(BIN)/pytest --cluster=docker --workload=append --nemesis=partition --nemesis=pause --nemesis=kill --nemesis=latency
 
-baseline: setup ## measure elections and replication at several distances, into docs/benchmarks/baseline.md
-	$(BIN)/python benchmarks/baseline.py
+baseline: setup ## measure commits and failovers at several distances, beside etcd, into docs/benchmarks/baseline.md (6 minutes)
+	$(BIN)/python benchmarks/baseline.py $(BENCH)
 
 bench-runs: setup ## measure the speed and memory of whole runs on Redis (half an hour)
 	$(BIN)/python -m benchmarks.runs $(BENCH)

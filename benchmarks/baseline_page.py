@@ -1,65 +1,38 @@
-"""Render docs/benchmarks/baseline.md; its text is in baseline_template.md."""
+"""Writes the page of the latency study, its data and its plots. The page's text is in baseline_template.md."""
 
 from __future__ import annotations
 
-import math
 import os
 import platform
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from operator import attrgetter
 from pathlib import Path
 
-from benchmarks.histogram import Histogram, quantile
+from benchmarks.baseline_clusters import ELECTION_TIMEOUT_MS, ETCD, ETCD_HEARTBEAT_MS, OURS
+from benchmarks.baseline_rounds import COMMITS_A_ROUND, LAST_WRITE_S, POLL_S
+from benchmarks.baseline_samples import (
+    MIN_SAMPLES_ABOVE,
+    TARGET_RATIO,
+    Commit,
+    Failover,
+    Ratio,
+    Samples,
+    Setting,
+    as_csv,
+    min_samples,
+    supported_quantile,
+)
 
-QUANTILES = (0.5, 0.9, 0.99)
-MAX_ROWS = 10
-BAR_WIDTH = 24
-# An election's histogram, seconds.
-_ELECTION_BOUNDS_S = (*(i / 10 for i in range(1, 31)), math.inf)
+QUANTILES = {"median": 0.5, "p75": 0.75, "p90": 0.9, "p99": 0.99}
+TOO_FEW = "too few"
 
 _TEMPLATE = Path(__file__).with_name("baseline_template.md")
+_COMMIT_LIMIT = attrgetter("commit_limit_ms")
+_FAILOVER_LIMIT = attrgetter("failover_limit_ms")
 
-
-@dataclass(frozen=True, slots=True)
-class Kill:
-    """The durations of one failover, in seconds."""
-
-    killed_s: float
-    """From the request to kill until the kill was confirmed."""
-    acknowledged_s: float
-    """From the request to kill until a command was acknowledged."""
-    silence_s: float
-    """How long there was no leader, according to the winner's metrics."""
-    election_s: float
-    """How long the election took, according to the winner's metrics."""
-
-
-@dataclass(frozen=True, slots=True)
-class Setting:
-    """The results at one distance. `clients_s` and `nodes_s` are the latencies of appends, as each side sees them."""
-
-    round_trip_ms: float
-    kills: Sequence[Kill]
-    clients_s: Sequence[float]
-    nodes_s: Histogram
-
-
-@dataclass(frozen=True, slots=True)
-class Measured:
-    cluster: str
-    settings: Sequence[Setting]
-
-
-@dataclass(frozen=True, slots=True)
-class Method:
-    """rate: appends a second. linger_s: how long a node collects commands for one sync"""
-
-    clients: int
-    rate: float
-    kills: int
-    ask_again_s: float
-    linger_s: float
+Values = Callable[[str, Setting], list[float]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,22 +54,37 @@ class Conditions:
         )
 
 
-def page(conditions: Conditions, method: Method, measured: Sequence[Measured], took_s: float) -> str:
-    introduction = _TEMPLATE.read_text(encoding="utf-8").format(
-        date=conditions.date,
-        minutes=took_s / 60,
-        cpus=conditions.cpus,
-        kernel=conditions.kernel,
-        python=conditions.python,
-        load=conditions.load,
-        names=", ".join(result.cluster for result in measured),
-        rate=method.rate,
-        clients=method.clients,
-        kills=method.kills,
-        ask_again_ms=1e3 * method.ask_again_s,
-        linger_ms=1e3 * method.linger_s,
+@dataclass(frozen=True, slots=True)
+class Study:
+    """A finished study. systems: what was measured and where, in words"""
+
+    command: str
+    systems: str
+    conditions: Conditions
+    took_s: float
+    samples: Samples
+
+
+def write_all(study: Study, path: Path) -> None:
+    """Write the page to `path`, and its data and plots into a folder of the same name beside it."""
+    from benchmarks.baseline_plots import plot  # with matplotlib
+
+    samples = study.samples
+    folder = path.with_suffix("")
+    folder.mkdir(parents=True, exist_ok=True)
+    write(folder / "commits.csv", as_csv(Commit, samples.commits))
+    write(folder / "failovers.csv", as_csv(Failover, samples.failovers))
+
+    commit_plot = plot(
+        samples, samples.commit_ms, _COMMIT_LIMIT, "Commit latency", "a round trip to the nearest node"
     )
-    return "\n".join([introduction, *(line for result in measured for line in _cluster(result))])
+    write(folder / "commits.svg", commit_plot)
+    failover_limit = f"{ELECTION_TIMEOUT_MS} ms and two round trips"
+    failover_plot = plot(
+        samples, samples.new_leader_ms, _FAILOVER_LIMIT, "Time to a new leader", failover_limit
+    )
+    write(folder / "failovers.svg", failover_plot)
+    write(path, page(study, folder.name))
 
 
 def write(path: Path, text: str) -> None:
@@ -106,131 +94,109 @@ def write(path: Path, text: str) -> None:
     temporary.replace(path)
 
 
-def _cluster(measured: Measured) -> list[str]:
-    """Return the Markdown lines of one cluster: its tables of replication and elections, and its histograms."""
-    name = measured.cluster.capitalize()
-    settings = measured.settings
-    quantiles = [f"p{100 * q:g}" for q in QUANTILES]
-    return [
-        f"## {name} cluster: replication latency, ms",
-        "",
-        *_table(["between clouds", "seen by", "n", "mean", *quantiles]),
-        *(row for setting in settings for row in _replication(setting)),
-        "",
-        f"## {name} cluster: election after a kill, ms",
-        "",
-        *_table(["between clouds", "what", "n", *quantiles]),
-        *(row for setting in settings for row in _election(setting)),
-        "",
-        f"## {name} cluster: histograms",
-        "",
-        *(line for setting in settings for line in _histograms(setting)),
+def page(study: Study, folder: str) -> str:
+    """Return the page. folder: where its data and plots are, relative to the page"""
+    samples = study.samples
+    left_out = [f"{samples.left_out[system]} of {system}" for system in samples.systems]
+    return _TEMPLATE.read_text(encoding="utf-8").format(
+        study=study,
+        conditions=study.conditions,
+        minutes=study.took_s / 60,
+        folder=folder,
+        comparison=comparison(samples),
+        commits=_quantile_table(samples, samples.commit_ms, _COMMIT_LIMIT, digits=1),
+        failovers=_quantile_table(samples, samples.new_leader_ms, _FAILOVER_LIMIT, digits=0),
+        first_commits=_quantile_table(samples, samples.first_commit_ms, _first_commit_limit_ms, digits=0),
+        control=_control(samples),
+        busy=samples.busy_ticks / max(1, samples.busy_ticks + samples.idle_ticks),
+        left_out=", ".join(left_out),
+        target=TARGET_RATIO,
+        timeout_ms=ELECTION_TIMEOUT_MS,
+        max_timeout_ms=2 * ELECTION_TIMEOUT_MS,
+        etcd_heartbeat_ms=ETCD_HEARTBEAT_MS,
+        commits_a_round=COMMITS_A_ROUND,
+        last_write_ms=1e3 * LAST_WRITE_S,
+        poll_ms=1e3 * POLL_S,
+        min_above=MIN_SAMPLES_ABOVE,
+        min_samples=", ".join(f"{min_samples(share)} for the {name}" for name, share in QUANTILES.items()),
+    )
+
+
+def comparison(samples: Samples) -> str:
+    """Return the table of our medians divided by etcd's."""
+    if ETCD not in samples.systems:
+        return "etcd was not measured in this run."
+
+    def row(name: str, settings: Sequence[Setting]) -> list[str]:
+        cells = [name]
+        for values in (samples.commit_ms, samples.new_leader_ms):
+            ratio = Ratio.of([(values(OURS, setting), values(ETCD, setting)) for setting in settings])
+            if ratio is None:
+                cells += [TOO_FEW, ""]
+            else:
+                cells += [f"{ratio.value:.2f} ({ratio.low:.2f} to {ratio.high:.2f})", ratio.target]
+        return cells
+
+    rows = [row(setting.name, [setting]) for setting in samples.settings]
+    distant = [setting for setting in samples.settings if setting.commit_limit_ms]
+    if len(distant) > 1:
+        rows.append(row("all but 0 ms (geometric mean)", distant))
+    return _table(["round trip", "commit", "target", "new leader", "target"], rows, text_columns=5)
+
+
+def _first_commit_limit_ms(setting: Setting) -> float:
+    return setting.failover_limit_ms + setting.survivors_round_trip_ms
+
+
+def _quantile_table(
+    samples: Samples, values: Values, limit: Callable[[Setting], float], *, digits: int
+) -> str:
+    """Return a table with a row for each setting and system. It has only the quantiles that some row supports."""
+    series = [(setting, system) for setting in samples.settings for system in samples.systems]
+    largest = max(len(values(system, setting)) for setting, system in series)
+    shares = {name: share for name, share in QUANTILES.items() if largest >= min_samples(share)}
+
+    rows = []
+    for setting, system in series:
+        values_ms = values(system, setting)
+        quantiles = [_quantile_cell(values_ms, share, digits) for share in shares.values()]
+        name = setting.name if system == OURS else ""
+        rows.append([name, system, str(len(values_ms)), f"{limit(setting):g}", *quantiles])
+    return _table(["round trip", "system", "samples", "limit", *shares], rows, text_columns=2)
+
+
+def _control(samples: Samples) -> str:
+    """Return the table that compares commits beside the other clusters with commits without them."""
+    rows = []
+    for setting in samples.settings:
+        for system in samples.systems:
+            if alone_ms := samples.commit_ms(system, setting, alone=True):
+                beside_ms = samples.commit_ms(system, setting)
+                rows.append(
+                    [
+                        setting.name,
+                        system,
+                        _quantile_cell(beside_ms, 0.5, 1),
+                        _quantile_cell(alone_ms, 0.5, 1),
+                    ]
+                )
+    if not rows:
+        return "The distances were measured one at a time."
+    headings = [
+        "round trip",
+        "system",
+        "median commit, side by side",
+        "after the other distances were stopped",
     ]
+    return _table(headings, rows, text_columns=2)
 
 
-def _table(head: Sequence[str]) -> list[str]:
-    return [_row(head), _row(["---"] * 2 + ["---:"] * (len(head) - 2))]
+def _quantile_cell(values_ms: Sequence[float], share: float, digits: int) -> str:
+    value = supported_quantile(values_ms, share)
+    return TOO_FEW if value is None else f"{value:.{digits}f}"
 
 
-def _row(cells: Sequence[str]) -> str:
-    return f"| {' | '.join(cells)} |"
-
-
-def _replication(setting: Setting) -> list[str]:
-    nodes = setting.nodes_s
-    clients = setting.clients_s
-    return [
-        _row(
-            [f"{setting.round_trip_ms:g} ms", "nodes", str(nodes.count), _ms(nodes.mean)]
-            + [_ms(nodes.quantile(q)) for q in QUANTILES]
-        ),
-        _row(
-            ["", "clients", str(len(clients)), _ms(math.fsum(clients) / len(clients))]
-            + [_ms(quantile(clients, q)) for q in QUANTILES]
-        ),
-    ]
-
-
-def _election(setting: Setting) -> list[str]:
-    kills = setting.kills
-    samples_by_name = {
-        "clients: until a command is acknowledged": [kill.acknowledged_s for kill in kills],
-        "harness: until the kill was confirmed": [kill.killed_s for kill in kills],
-        "nodes: silence until there is a leader": [kill.silence_s for kill in kills],
-        "of that: until the winner noticed": [kill.silence_s - kill.election_s for kill in kills],
-        "of that: the election": [kill.election_s for kill in kills],
-    }
-    distance_cells = [f"{setting.round_trip_ms:g} ms", *[""] * (len(samples_by_name) - 1)]
-    return [
-        _row([distance_cell, name, str(len(kills)), *(_ms(quantile(samples_s, q), 0) for q in QUANTILES)])
-        for distance_cell, (name, samples_s) in zip(distance_cells, samples_by_name.items(), strict=True)
-    ]
-
-
-def _histograms(setting: Setting) -> list[str]:
-    bounds = setting.nodes_s.bounds
-    replication = {"nodes": setting.nodes_s, "clients": Histogram.of(setting.clients_s, bounds)}
-    election = {
-        "nodes (silence)": Histogram.of([kill.silence_s for kill in setting.kills], _ELECTION_BOUNDS_S),
-        "clients": Histogram.of([kill.acknowledged_s for kill in setting.kills], _ELECTION_BOUNDS_S),
-    }
-    distance = f"{setting.round_trip_ms:g} ms between clouds"
-    return [
-        *("```text", f"{distance}: replication, ms", *bars(replication), ""),
-        *(f"{distance}: election after a kill, ms", *bars(election), "```", ""),
-    ]
-
-
-def bars(histograms: Mapping[str, Histogram]) -> list[str]:
-    """Draw histograms with the same bounds (seconds) side by side, in milliseconds.
-
-    histograms: {label: histogram}
-    The rows go from the lowest bucket in use to the one with the p95, at most MAX_ROWS of them (neighbouring
-    buckets are joined), and one row for everything above.
-    """
-    bounds = next(iter(histograms.values())).bounds
-    first_bucket = min(_bucket(histogram, 0.0) for histogram in histograms.values())
-    last_bucket = max(_bucket(histogram, 0.95) for histogram in histograms.values())
-    buckets_per_row = math.ceil((last_bucket + 1 - first_bucket) / MAX_ROWS)
-    # A row is a range of bucket indices.
-    rows = [
-        range(i, min(i + buckets_per_row, last_bucket + 1))
-        for i in range(first_bucket, last_bucket + 1, buckets_per_row)
-    ]
-    if any(any(histogram.counts[last_bucket + 1 :]) for histogram in histograms.values()):
-        rows.append(range(last_bucket + 1, len(bounds)))
-
-    # Each histogram is scaled so that its fullest row has a bar of the full width.
-    max_counts = {
-        label: max(sum(histogram.counts[i] for i in row) for row in rows)
-        for label, histogram in histograms.items()
-    }
-    lines = [f"{'':>15}" + "".join(f"{label:<{BAR_WIDTH + 6}}" for label in histograms)]
-    for row in rows:
-        line = f"{_span(bounds, row):>13}  "
-        for label, histogram in histograms.items():
-            count = sum(histogram.counts[i] for i in row)
-            line += f"{count:>4} {'█' * math.ceil(BAR_WIDTH * count / max_counts[label]):<{BAR_WIDTH + 1}}"
-        lines.append(line.rstrip())
-    return [line.rstrip() for line in lines]
-
-
-def _bucket(histogram: Histogram, q: float) -> int:
-    """Return the index of the bucket that holds the quantile."""
-    rank = max(1, math.ceil(q * histogram.count))
-    cumulative_count = 0
-    for i, count in enumerate(histogram.counts):
-        cumulative_count += count
-        if cumulative_count >= rank:
-            return i
-    raise ValueError("no observations, no quantiles")
-
-
-def _span(bounds: Sequence[float], row: range) -> str:
-    low_ms = 1e3 * bounds[row[0] - 1] if row[0] else 0.0
-    high_ms = 1e3 * bounds[row[-1]]
-    return f"> {low_ms:g}" if math.isinf(high_ms) else f"{low_ms:g} – {high_ms:g}"
-
-
-def _ms(duration_s: float, digits: int = 1) -> str:
-    return f"{1e3 * duration_s:.{digits}f}"
+def _table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, text_columns: int) -> str:
+    """Return a Markdown table. The columns after the first `text_columns` are aligned to the right."""
+    rule = ["---"] * text_columns + ["---:"] * (len(headings) - text_columns)
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in (headings, rule, *rows))

@@ -103,6 +103,7 @@ class Supervisor(Tapping, ProcessVerbs):
         external: dict[str, str] | None = None,
         anonymous: Sequence[list[str]] = (),
         binds_all: Sequence[str] = (),
+        delays_s: Sequence[tuple[str, str, float]] = (),
     ) -> dict[str, Any]:
         """Lease one public address for each node (proxies/listeners.py), and open links between all pairs of nodes.
 
@@ -119,6 +120,7 @@ class Supervisor(Tapping, ProcessVerbs):
         external:      {node: host} for servers that are already running
         anonymous:     the pairs [caller, server] whose connections do not come from the caller's public address
         binds_all:     the nodes that may bind their ports on all addresses
+        delays_s:      [source, destination, one-way delay] for each link whose delay is not `delay_s`
         """
         is_by_node = any(isinstance(value, dict) for value in ports.values())
         ports_by_node = {node: ports.get(node, {}) if is_by_node else ports for node in nodes}
@@ -143,6 +145,8 @@ class Supervisor(Tapping, ProcessVerbs):
         self._lock_fd, doors = lease_doors(open_in_block)
         self._processes = Processes(lambda event: self._tell({"exit": event}), [self._lock_fd])
         self._network = doors
+        for source, destination, link_delay_s in delays_s:
+            doors.set_base_delay((source, destination), link_delay_s)
         if scripted:
             doors.seen_within_s = 0.0
         return {"real": texts(doors.real), "public": texts(doors.public)}

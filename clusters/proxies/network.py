@@ -111,6 +111,10 @@ class Network:
         """
         return {}
 
+    def set_base_delay(self, pair: Pair, delay_s: float) -> None:
+        """Set the delay that a link has without any fault."""
+        self._link(pair).delay_s = delay_s
+
     async def delay(self, pairs: Sequence[Pair], extra_s: float, jitter_s: float) -> dict[str, Any]:
         """Set an extra delay and jitter on these links, in addition to their base delay. Return {}."""
         for pair in pairs:

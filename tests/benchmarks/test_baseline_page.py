@@ -1,53 +1,87 @@
-"""The page of `make baseline`."""
+"""The latency study: its figures, its files, and one round on real clusters."""
 
 from __future__ import annotations
 
-import math
+import asyncio
+import csv
+import shutil
 from pathlib import Path
 
 import pytest
 
-from benchmarks.baseline_page import Conditions, Kill, Measured, Method, Setting, bars, page, write
-from benchmarks.histogram import Histogram
+from benchmarks.baseline import measure
+from benchmarks.baseline_clusters import ETCD, OURS, EtcdProcesses, OrchestratorProcesses
+from benchmarks.baseline_page import Conditions, Study, page, write, write_all
+from benchmarks.baseline_samples import Commit, Failover, Ratio, Samples, Setting, supported_quantile
+from crosswind.clusters.orchestrator.distances import Distances
 
-BOUNDS = (0.05, 0.06, 0.07, 0.1, math.inf)
-METHOD = Method(clients=8, rate=20.0, kills=2, ask_again_s=0.005, linger_s=0.002)
-
-
-def setting(round_trip_ms: float) -> Setting:
-    kills = [Kill(0.01, 0.7, 0.6, 0.1), Kill(0.03, 0.5, 0.4, 0.1)]
-    return Setting(round_trip_ms, kills, [0.058, 0.06], Histogram.of([0.052, 0.054], BOUNDS))
+EQUAL = Distances.equal(50)
+UNEQUAL = Distances(50, 100, 150)
 
 
-def test_the_page_has_nodes_and_clients_figures_for_every_distance() -> None:
-    measured = [Measured("local", [setting(0), setting(50)])]
-    text = page(Conditions.now(), METHOD, measured, took_s=300)
-    lines = text.splitlines()
-    assert "| 50 ms | nodes | 2 | 53.0 | 55.0 | 59.0 | 59.9 |" in lines
-    assert "|  | clients | 2 | 59.0 | 59.0 | 59.8 | 60.0 |" in lines
-    assert "| 50 ms | clients: until a command is acknowledged | 2 | 600 | 680 | 698 |" in lines
-    assert "|  | of that: until the winner noticed | 2 | 400 | 480 | 498 |" in lines
-    assert "Docker cluster" not in text
-    assert "{" not in text
+def study() -> Study:
+    """Return a study with 20 samples at equal distances, and 3 at unequal ones."""
+    samples = Samples()
+    for system, commit_ms, failover_ms in ((OURS, 54.0, 900.0), (ETCD, 52.0, 600.0)):
+        for distances, count in ((EQUAL, 20), (UNEQUAL, 3)):
+            samples.commits += [Commit(system, distances, "azure", commit_ms)] * count
+            samples.failovers += [Failover(system, distances, "azure", "aws", failover_ms, 990.0)] * count
+    return Study("make baseline", "two systems", Conditions.now(), 300, samples)
 
 
-def test_histograms_are_side_by_side_and_count_every_sample() -> None:
-    slow = Histogram.of([0.052] * 40 + [3.0], BOUNDS)
-    fast = Histogram.of([0.052] * 10 + [0.065] * 20, BOUNDS)
-    assert bars({"a": slow, "b": fast}) == [
-        "               a                             b",
-        "      50 – 60    40 ████████████████████████   10 ████████████",
-        "      60 – 70     0                            20 ████████████████████████",
-        "         > 70     1 █                           0",
-    ]
+@pytest.mark.parametrize(("share", "needed"), [(0.5, 10), (0.9, 50), (0.99, 500)])
+def test_a_quantile_needs_five_samples_above_it(share, needed):
+    assert supported_quantile([1.0] * needed, share) == 1.0
+    assert supported_quantile([1.0] * (needed - 1), share) is None
 
 
-def test_neighbouring_buckets_are_joined() -> None:
-    bounds = (*(i / 100 for i in range(1, 101)), math.inf)
-    even = Histogram.of([i / 100 for i in range(1, 101)], bounds)
-    (_, *rows) = bars({"even": even})
-    assert len(rows) == 11
-    assert sum(int(row.split()[3 if "–" in row else 2]) for row in rows) == 100
+@pytest.mark.parametrize(
+    ("leader", "commit_ms", "failover_ms"), [("aws", 50, 600), ("gcp", 50, 500), ("azure", 100, 400)]
+)
+def test_the_limits_follow_the_leader(leader, commit_ms, failover_ms):
+    setting = Setting(UNEQUAL, leader)
+    assert setting.commit_limit_ms == commit_ms
+    assert setting.failover_limit_ms == failover_ms
+
+
+def test_a_ratio_whose_interval_includes_the_target_decides_nothing():
+    scattered = [float(value) for value in range(300, 1300, 100)]
+    ratio = Ratio.of([(scattered, scattered)])
+    assert ratio.value == 1
+    assert ratio.target == "too close to tell"
+
+
+def test_the_page_prints_only_what_its_samples_support():
+    lines = page(study(), "baseline").splitlines()
+    assert "| 50 ms | 1.04 (1.04 to 1.04) | met | 1.50 (1.50 to 1.50) | missed |" in lines
+    assert "| round trip | system | samples | limit | median | p75 |" in lines
+    assert "| 50 ms | orchestrator | 20 | 50 | 54.0 | 54.0 |" in lines
+    assert "| 50/100/150 ms, leader in azure | orchestrator | 3 | 100 | too few | too few |" in lines
+
+
+@pytest.mark.slow
+def test_the_data_and_the_plots_are_written_beside_the_page(tmp_path):
+    write_all(study(), tmp_path / "study.md")
+    with (tmp_path / "study" / "failovers.csv").open() as file:
+        rows = list(csv.DictReader(file))
+    assert len(rows) == 46
+    assert rows[-1]["gcp_azure_ms"] == "150"
+    assert "limit: a round trip to the nearest node" in (tmp_path / "study" / "commits.svg").read_text()
+    assert "(study/failovers.svg)" in (tmp_path / "study.md").read_text()
+
+
+@pytest.mark.long
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="needs etcd: apt-get install etcd-server")
+def test_no_real_commit_is_faster_than_its_limit():
+    samples = Samples()
+    distances = Distances(40, 60, 80)
+    asyncio.run(
+        measure([OrchestratorProcesses, EtcdProcesses], [distances], samples, kills=3, time_limit_s=0)
+    )
+    assert samples.systems == [OURS, ETCD]
+    assert {failover.system for failover in samples.failovers} == {OURS, ETCD}
+    for commit in samples.commits:
+        assert commit.latency_ms >= Setting(distances, commit.leader).commit_limit_ms
 
 
 def test_an_error_while_writing_leaves_the_old_page(tmp_path: Path) -> None:
