@@ -75,6 +75,7 @@ nav:
       - docs/by-hand.md
       - docs/dev-container.md
   - Explanations:
+      - docs/report.md
       - docs/verdicts.md
       - docs/searches.md
       - docs/rules.md

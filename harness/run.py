@@ -39,6 +39,7 @@ from crosswind.nemesis.schedule import FILE, to_json, write
 from crosswind.reports import words
 from crosswind.reports.page.html import render
 from crosswind.reports.page.index import write_index
+from crosswind.reports.passing import conditions
 from crosswind.reports.secrets import hide_in
 from crosswind.reports.stored import record
 from crosswind.reports.stored.record import (
@@ -70,6 +71,7 @@ class Result:
     counts:     its operations by outcome, such as `counts["ok"]`
     crash:      the error that ended it early, if any
     schedule:   the steps of its faults
+    conditions: where it ran and under which proven faults, in words
     """
 
     plan: Plan
@@ -81,6 +83,7 @@ class Result:
     duration_s: float
     crash: str | None = None
     schedule: tuple[Step, ...] = ()
+    conditions: str = ""
 
 
 class UnsavedViolationError(RecordError, AssertionError):
@@ -215,6 +218,7 @@ def run_and_report(
         duration_s=duration_s,
         crash=_describe(crash),
         schedule=tuple(run.trial.schedule),
+        conditions=conditions(judged_run),
     )
 
 

@@ -14,7 +14,7 @@ from crosswind.checkers.raft import events
 from crosswind.checkers.raft.agreed_log import AgreedLog, Command, Replay, Want, agreed_log
 from crosswind.checkers.raft.real_time import Placed, out_of_order
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
-from crosswind.checkers.words import name_call, name_entry, name_event, name_with_asker, shown
+from crosswind.checkers.words import count, name_call, name_entry, name_event, name_with_asker, shown
 
 NAME = "committed-log"
 # The history's commands, and what they are called in the log.
@@ -31,8 +31,8 @@ def committed_log(history: History) -> Verdict:
     comparison.judge_order()
     return conclude(
         NAME,
-        f"{comparison.acknowledged} acknowledged operations match the {log.end} committed entries, in order and in"
-        " result",
+        f"a linearizable committed log: its {log.end:,} entries explain the order and the results of"
+        f" {count(comparison.acknowledged, 'acknowledged operation')}",
         anomalies=comparison.anomalies,
         unknown=[*comparison.gaps, *comparison.unknown],
         vacuous=[] if comparison.acknowledged else ["no operation was acknowledged"],

@@ -33,7 +33,7 @@ def single_leader(history: History) -> Verdict:
         vacuous.append("no node answered Status, so the leaders that clients saw are not known")
     return conclude(
         SINGLE_LEADER,
-        f"{count(len(leaders), 'term')} with a leader, none with two",
+        f"one leader in each of {len(leaders):,} terms" if len(leaders) > 1 else "one leader in 1 term",
         anomalies=anomalies,
         unknown=gaps,
         vacuous=vacuous,

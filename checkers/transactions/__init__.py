@@ -59,6 +59,7 @@ def transactions(
 
     columns = to_columns(history, kind, initial)
     limits = limits if limits is not None else Limits()
+    judged = f"{count(columns.transactions, 'transaction')} with {count(columns.micro_operations, 'micro-operation')}"
     verdicts = {}
     for position, name in enumerate(names):
         # Each model gets half of the time that is left, and the last model gets all of it.
@@ -71,18 +72,20 @@ def transactions(
             evidence["not"] = ruled_out({anomaly.kind for anomaly in outcome.found})
         verdicts[name] = conclude(
             kind,
-            f"{count(columns.transactions, 'transaction')} with"
-            f" {count(columns.micro_operations, 'micro-operation')}: {listed(names)}",
+            f"{judged}: {name}",
             anomalies=outcome.found,
             unknown=outcome.unknown,
             vacuous=outcome.vacuous,
             evidence=evidence,
         )
-    return verdicts[names[0]] if len(names) == 1 else _together(verdicts)
+    return verdicts[names[0]] if len(names) == 1 else _together(verdicts, judged)
 
 
-def _together(verdicts: dict[str, Verdict]) -> Verdict:
-    """Combine the verdicts for several consistency models. The result is vacuous only if all of them are vacuous."""
+def _together(verdicts: dict[str, Verdict], judged: str) -> Verdict:
+    """Combine the verdicts for several consistency models. The result is vacuous only if all of them are vacuous.
+
+    judged: how many transactions there are, in words. The summary adds the models that hold, but no vacuous one
+    """
     meaningful_verdicts = [verdict for verdict in verdicts.values() if verdict.valid is not Validity.VACUOUS]
     # The worst result counts. The verdicts that have it provide the summary, the anomalies and the evidence.
     valid = worst(meaningful_verdicts or verdicts.values())
@@ -107,7 +110,7 @@ def _together(verdicts: dict[str, Verdict]) -> Verdict:
 
     return conclude(
         first.checker,
-        first.summary,
+        f"{judged}: {listed(deciding)}",
         anomalies=[
             replace(anomaly, message=f"breaks {listed(names)}: {anomaly.message}")
             for anomaly, names in broken_models.items()

@@ -26,8 +26,10 @@ from crosswind.harness.plugin.last_failed import failed_before, remember_failed
 from crosswind.harness.plugin.live import Board, Publisher
 from crosswind.harness.plugin.options import given, plans
 from crosswind.harness.run import RUNS, Result, run_plan
+from crosswind.reports.passing import guarantees
 from crosswind.reports.secrets import hide
 from crosswind.reports.stored.record import LATEST, RecordError
+from crosswind.reports.terminal.passes import legend, what_held
 from crosswind.reports.terminal.text import failure, run_table
 from crosswind.reports.words import visible
 from crosswind.workloads.answers import ShapeError
@@ -186,7 +188,9 @@ class RunSession:
 
             terminalreporter.write_line(f"object store: {object_store.description()}")
 
-        terminalreporter.write_line(run_table(rows, terminalreporter._tw.fullwidth))
+        width = terminalreporter._tw.fullwidth
+        for line in (run_table(rows, width), *legend(rows, width), *what_held(rows, width)):
+            terminalreporter.write_line(line)
         for row in rows:
             for warning in row["warnings"]:
                 terminalreporter.write_line(f"warning: {row['run']}: {visible(warning)}")
@@ -302,6 +306,8 @@ def _row(result: Result, root: Path) -> dict[str, Any]:
         "local_store": result.plan.needs_store and result.plan.cluster == "local",
         "verdict": result.validity.value,
         "warnings": [warning for verdict in result.verdicts for warning in verdict.named_warnings],
+        "conditions": result.conditions,
+        "guarantees": [list(guarantee) for guarantee in guarantees(result.verdicts)],
         **result.counts,
         "leader_changes": result.leader_changes,
         "duration_s": result.duration_s,

@@ -17,7 +17,7 @@ from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.runs.progress import has_leaders
 from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.checkers.words import count
-from crosswind.reports import points, words
+from crosswind.reports import passing, points, words
 from crosswind.reports.context import cause_since_ns
 from crosswind.reports.findings import RunFinding, counted, find
 from crosswind.reports.measure import LEAST_NS, Measured, measure, phases
@@ -75,6 +75,9 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         validity=run.validity,
         outcome=words.OUTCOME[run.validity],
         headline="" if findings else _headline(run, measured),
+        guarantees=passing.guarantees(verdicts),
+        conditions=passing.conditions(run),
+        outcome_meanings=passing.outcome_meanings(measured.counts),
         not_simulated=environment.NOT_SIMULATED,
         figures=list(_figures(run, measured)),
         reproduction=words.reproduction(run.meta),

@@ -1,0 +1,99 @@
+"""What a pass says, in the terminal and at the head of the report."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from crosswind.checkers.verdict import Anomaly, Validity, Verdict
+from crosswind.reports.page.html import render
+from crosswind.reports.passing import conditions, guarantees
+from crosswind.reports.terminal.passes import MAX_PASSES_SHOWN, legend, what_held
+
+HELD = [
+    Verdict("coverage", Validity.YES, "30 of 40 operations succeeded"),
+    Verdict("exits", Validity.YES, "none ended unexpectedly"),
+    Verdict("a new checker", Validity.YES, "30 parcels arrived", workload="post"),
+]
+
+
+def row(name, verdicts):
+    held = [list(guarantee) for guarantee in guarantees(verdicts)]
+    return {"run": name, "conditions": "3 nodes in containers, without faults", "guarantees": held}
+
+
+def test_one_pass_shows_each_checkers_own_statement_with_the_workloads_first():
+    assert what_held([row("a", HELD)], 100) == [
+        "",
+        "What held on 3 nodes in containers, without faults:",
+        "  post/a new checker  30 parcels arrived",
+        "  exits               none ended unexpectedly",
+    ]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        Verdict("coverage", Validity.VACUOUS, "the partition had no effect"),
+        Verdict("run", Validity.UNKNOWN, "the run did not finish"),
+        Verdict("bank", Validity.NO, "money was lost", (Anomaly("wrong-total", "money was lost"),)),
+    ],
+)
+def test_a_run_that_does_not_pass_claims_nothing(other):
+    assert what_held([row("a", [*HELD, other])], 100) == []
+
+
+def test_several_passes_show_their_main_guarantees_and_count_the_rest():
+    lines = what_held([row("a", HELD), row("failed", []), row("b", HELD)], 100)
+    assert lines[-3:] == [
+        "What held in b, on 3 nodes in containers, without faults:",
+        "  post/a new checker  30 parcels arrived",
+        "  and 1 more guarantee in its report",
+    ]
+    assert len(lines) == 8
+
+
+def test_many_passes_point_to_their_reports():
+    lines = what_held([row("a", HELD)] * (MAX_PASSES_SHOWN + 1), 100)
+    assert lines == ["", "The report of each of the 13 passes says what held."]
+
+
+def test_only_outcomes_that_occurred_are_explained():
+    lines = legend([{"ok": 5, "redirected": 0, "info": 0}, {"ok": 5, "redirected": 0, "info": 2}], 80)
+    assert lines == ["info: no clear answer came, so the operation may or may not have taken effect"]
+
+
+@pytest.mark.parametrize(
+    ("cluster", "clock", "place"),
+    [
+        ("local", "CLOCK_MONOTONIC", "as local processes"),
+        ("docker", "CLOCK_MONOTONIC", "in containers"),
+        ("ssh", "CLOCK_MONOTONIC", "on other machines"),
+        ("sim", "virtual", "in the simulator"),
+    ],
+)
+def test_the_conditions_say_where_the_nodes_ran(saved, cluster, clock, place):
+    run = saved("good")
+    history = replace(run.history, facts=run.history.facts | {"cluster": cluster})
+    assert place in conditions(replace(run, history=history, meta=run.meta | {"clock": clock}))
+
+
+def test_a_fault_without_proof_is_not_counted_as_proven(saved, monkeypatch):
+    run = saved("good")
+    first = next(iter(run.history.faults()))
+    faults = [replace(first, nemesis=name) for name in ("kill", "pause", "kill")]
+    faults.append(replace(first, nemesis="clock", took_effect=False))
+    monkeypatch.setattr(type(run.history), "faults", lambda history: faults)
+    assert conditions(run).endswith("under 3 proven faults (2 kill, 1 pause), and 1 more without proof")
+
+
+@pytest.mark.slow
+def test_the_head_of_a_report_lists_what_held_only_for_a_pass(saved):
+    good = saved("good")
+    head = render(good).partition("</header>")[0]
+    assert f"What held on {conditions(good)}:" in head
+    assert [
+        held.checker for held in guarantees(good.verdicts) if f"<dt>{held.checker}</dt>" not in head
+    ] == []
+    assert "What held" not in render(saved("vacuous"))
