@@ -97,6 +97,27 @@ def test_proposals_linger_and_share_a_flush() -> None:
     run(body)
 
 
+def test_a_request_lingers_only_if_another_came_just_before(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crosswind.system.orchestrator.control_plane.driver.LINGER_S", 3600.0)
+
+    async def is_submitted_at_once(after_ns: int) -> bool:
+        now_ns = 0
+        replica = FakeReplica()
+        driver = Driver(print, print, lambda *_: None, lambda: now_ns, idle_linger_s=0.0)
+        driver.attach(cast(Replica, replica))
+        driver.start()
+        tasks = []
+        for _ in range(2):
+            tasks.append(asyncio.create_task(driver.submit(EntryKind.COMMAND, b"")))
+            await asyncio.sleep(0)  # The request arrives.
+            await asyncio.sleep(0.001)  # This timer fires after one without a delay.
+            now_ns += after_ns
+        return replica.calls.count("submit") == len(tasks)
+
+    assert asyncio.run(is_submitted_at_once(after_ns=1_000_000_000))
+    assert not asyncio.run(is_submitted_at_once(after_ns=3_000_000))
+
+
 def test_a_message_does_not_wait_for_proposals_nor_drag_them_along() -> None:
     async def body(bench: Bench) -> None:
         await bench.until("flush")

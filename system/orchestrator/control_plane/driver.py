@@ -20,6 +20,9 @@ log = logging.getLogger(__name__)
 
 # How long a command or read waits for others, to share a batch, a sync and a round of messages with them.
 LINGER_S = 0.002
+# After so long without a request, the next one is unlikely to get company. Waiting would only add to its latency
+# (benchmarks/baseline.py). A shorter time would cost a busy node more syncs.
+IDLE_AFTER_NS = 10_000_000
 
 
 class Driver:
@@ -29,6 +32,7 @@ class Driver:
     on_commit: called with the seconds from the append of a command on this node to its commit
     on_flush:  called after each flush, with the Raft node and the time of the flush
     now_ns:    the replica's clock
+    idle_linger_s: how long a request waits for others if the node was idle before it
     """
 
     def __init__(
@@ -37,6 +41,7 @@ class Driver:
         on_commit: Callable[[float], None],
         on_flush: Callable[[RaftNode, int], None],
         now_ns: Callable[[], int] = time.monotonic_ns,
+        idle_linger_s: float = LINGER_S,
     ) -> None:
         """Create a driver without a replica; `attach` gives it one. The class describes the arguments."""
         self._die = die
@@ -46,6 +51,8 @@ class Driver:
         self._flush_handle: asyncio.Handle | None = None
         # Commands and reads that wait briefly to be batched with others. Each is a function that gets the time.
         self._lingering: list[Callable[[int], None]] = []
+        self._idle_linger_s = idle_linger_s
+        self._idle_from_ns = 0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
         self._stopped = False
@@ -109,8 +116,11 @@ class Driver:
 
         The request waits here, since inside the replica the next acknowledgement would flush it before others join.
         """
+        now_ns = self._now_ns()
         if not self._lingering:
-            self._loop.call_later(LINGER_S, self._end_linger)
+            was_idle = now_ns >= self._idle_from_ns
+            self._loop.call_later(self._idle_linger_s if was_idle else LINGER_S, self._end_linger)
+        self._idle_from_ns = now_ns + IDLE_AFTER_NS
         self._lingering.append(hand_over)
 
     def _end_linger(self) -> None:

@@ -104,7 +104,7 @@ class NodeProcess:
         self._metrics = Metrics()
         self._background = Background(_die)
         elections = ElectionClock(self._metrics.observe_election)
-        self._driver = Driver(_die, self._metrics.observe_commit, elections.look)
+        self._driver = Driver(_die, self._metrics.observe_commit, elections.look, idle_linger_s=0.0)
         self._transport = GrpcTransport(
             config.cluster_id, config.peers, self._driver.on_message, self._background, config.tls
         )
