@@ -1,6 +1,6 @@
 """Measure commits and failovers of the orchestrator and of etcd, at several distances between the clouds.
 
-    make baseline      python benchmarks/baseline.py --help      (under six minutes; nothing else should run)
+    make baseline      python benchmarks/baseline.py --help      (six minutes; nothing else should run)
 
 Writes docs/benchmarks/baseline.md at the end, with its data and plots. The page explains the figures.
 """
@@ -17,7 +17,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import astuple
 from pathlib import Path
 
@@ -40,51 +41,42 @@ from crosswind.clusters.orchestrator.docker import DockerCluster  # noqa: E402
 
 PAGE = ROOT / "docs" / "benchmarks" / "baseline.md"
 DISTANCES = (*map(Distances.equal, (0.0, 50.0, 100.0, 200.0)), Distances(50.0, 100.0, 150.0))
-MINUTES = 5.25
-CONTROL_COMMITS = 30
+MINUTES = 5.75
+COMMITS = 50
+# Each cluster draws other election timeouts.
+_SEEDS = itertools.count(1)
 
 NewCluster = Callable[[Distances, int, Path], Cluster]
 
 
-async def measure(
-    kinds: Sequence[NewCluster],
-    all_distances: Sequence[Distances],
-    samples: Samples,
-    *,
-    kills: int | None,
-    time_limit_s: float,
-) -> None:
-    """Run clusters of each kind at all these distances side by side, and add what they show to `samples`.
-
-    kills: the number of rounds. If it is None, rounds begin until `time_limit_s` is over
-    """
-    deadline_s = time.monotonic() + time_limit_s
+@asynccontextmanager
+async def running(
+    kinds: Sequence[NewCluster], all_distances: Sequence[Distances], samples: Samples
+) -> AsyncIterator[Rounds]:
+    """Run a cluster of each kind at each of these distances, side by side. Their rounds add to `samples`."""
     with tempfile.TemporaryDirectory(prefix="crosswind-baseline-") as folder:
         clusters: list[Cluster] = []
         for distances in sorted(all_distances, key=lambda each: -max(astuple(each))):
             for kind in kinds:
-                seed = len(clusters) + 1
+                seed = next(_SEEDS)
                 clusters.append(kind(distances, seed, Path(folder) / str(seed)))
 
         rounds = Rounds(clusters, samples)
         try:
             await rounds.start()
-            for number in itertools.count(1):
-                await rounds.run_one()
-                print(f"round {number}: {len(samples.failovers)} failovers so far", flush=True)
-                is_done = number == kills if kills else time.monotonic() > deadline_s
-                if is_done:
-                    break
-            if len(all_distances) > 1:
-                await _control(rounds, clusters[: -len(kinds)], clusters[-len(kinds) :])
+            yield rounds
         finally:
             await asyncio.gather(*(cluster.stop() for cluster in clusters))
 
 
-async def _control(rounds: Rounds, others: Sequence[Cluster], nearest: Sequence[Cluster]) -> None:
-    """Stop the other clusters, and measure those with the shortest distance again. A disturbance shows most there."""
-    await asyncio.gather(*(cluster.stop() for cluster in others))
-    await rounds.commit_alone(nearest, CONTROL_COMMITS)
+async def _kill_leaders(rounds: Rounds, kills: int | None, deadline_s: float) -> None:
+    """Run so many rounds of kills. If `kills` is None, begin new rounds until the deadline."""
+    for number in itertools.count(1):
+        await rounds.kill_leaders()
+        print(f"round {number} of kills is done", flush=True)
+        is_done = number == kills if kills else time.monotonic() > deadline_s
+        if is_done:
+            return
 
 
 async def run(options: argparse.Namespace) -> Study:
@@ -97,12 +89,19 @@ async def run(options: argparse.Namespace) -> Study:
 
     samples = Samples()
     all_distances = list(dict.fromkeys(options.round_trips_ms))
+    # A millisecond matters for a commit, so each distance has the machine to itself.
+    for distances in all_distances:
+        async with running(kinds, [distances], samples) as rounds:
+            await rounds.measure_commits(options.commits)
+        print(f"the commits at {distances} ms are done", flush=True)
+
     one_at_a_time = options.one_at_a_time or options.cluster == "docker"
     groups = [[distances] for distances in all_distances] if one_at_a_time else [all_distances]
-    for group in groups:
-        await measure(
-            kinds, group, samples, kills=options.kills, time_limit_s=60 * options.minutes / len(groups)
-        )
+    for number, group in enumerate(groups):
+        left_s = started_s + 60 * options.minutes - time.monotonic()
+        deadline_s = time.monotonic() + left_s / (len(groups) - number)
+        async with running(kinds, group, samples) as rounds:
+            await _kill_leaders(rounds, options.kills, deadline_s)
 
     command = "make baseline"
     if sys.argv[1:]:
@@ -135,9 +134,18 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     size = parser.add_mutually_exclusive_group()
     size.add_argument(
-        "--minutes", type=float, default=MINUTES, help=f"how long to begin new rounds (default {MINUTES:g})"
+        "--minutes",
+        type=float,
+        default=MINUTES,
+        help=f"begin rounds of kills until then (default {MINUTES:g})",
     )
     size.add_argument("--kills", type=int, help="kill each cluster's leader so often, however long it takes")
+    parser.add_argument(
+        "--commits",
+        type=int,
+        default=COMMITS,
+        help=f"commits for each distance and leader (default {COMMITS})",
+    )
     parser.add_argument(
         "--round-trips-ms",
         type=_distances,
@@ -146,7 +154,7 @@ def arguments() -> argparse.Namespace:
         metavar="MS",
         help=f"the distances (default: {' '.join(map(str, DISTANCES))})",
     )
-    parser.add_argument("--one-at-a-time", action="store_true", help="do not run the distances side by side")
+    parser.add_argument("--one-at-a-time", action="store_true", help="kill leaders at one distance at a time")
     parser.add_argument(
         "--cluster",
         choices=("local", "docker"),
@@ -157,8 +165,8 @@ def arguments() -> argparse.Namespace:
         "--output", type=Path, default=PAGE, help="the page; its data goes into a folder beside it"
     )
     options = parser.parse_args()
-    if not options.minutes > 0 or (options.kills is not None and options.kills < 1):
-        parser.error("expected at least one kill, and more than 0 minutes")
+    if not options.minutes > 0 or options.commits < 1 or (options.kills is not None and options.kills < 1):
+        parser.error("expected at least one commit and one kill, and more than 0 minutes")
     if options.output.suffix != ".md":
         parser.error(f"--output {options.output}: expected a name that ends in .md")
     return options

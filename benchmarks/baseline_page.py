@@ -11,7 +11,7 @@ from operator import attrgetter
 from pathlib import Path
 
 from benchmarks.baseline_clusters import ELECTION_TIMEOUT_MS, ETCD, ETCD_HEARTBEAT_MS, OURS
-from benchmarks.baseline_rounds import COMMITS_A_ROUND, LAST_WRITE_S, POLL_S
+from benchmarks.baseline_rounds import LAST_WRITE_S, POLL_S
 from benchmarks.baseline_samples import (
     MIN_SAMPLES_ABOVE,
     TARGET_RATIO,
@@ -114,7 +114,6 @@ def page(study: Study, folder: str) -> str:
         timeout_ms=ELECTION_TIMEOUT_MS,
         max_timeout_ms=2 * ELECTION_TIMEOUT_MS,
         etcd_heartbeat_ms=ETCD_HEARTBEAT_MS,
-        commits_a_round=COMMITS_A_ROUND,
         last_write_ms=1e3 * LAST_WRITE_S,
         poll_ms=1e3 * POLL_S,
         min_above=MIN_SAMPLES_ABOVE,
@@ -166,29 +165,18 @@ def _quantile_table(
 
 
 def _control(samples: Samples) -> str:
-    """Return the table that compares commits beside the other clusters with commits without them."""
+    """Return the table that compares the commits in the rounds of kills with those of a distance alone."""
     rows = []
     for setting in samples.settings:
+        if setting.leader:
+            continue
+        cells = [setting.name]
         for system in samples.systems:
-            if alone_ms := samples.commit_ms(system, setting, alone=True):
-                beside_ms = samples.commit_ms(system, setting)
-                rows.append(
-                    [
-                        setting.name,
-                        system,
-                        _quantile_cell(beside_ms, 0.5, 1),
-                        _quantile_cell(alone_ms, 0.5, 1),
-                    ]
-                )
-    if not rows:
-        return "The distances were measured one at a time."
-    headings = [
-        "round trip",
-        "system",
-        "median commit, side by side",
-        "after the other distances were stopped",
-    ]
-    return _table(headings, rows, text_columns=2)
+            for alone in (True, False):
+                cells.append(_quantile_cell(samples.commit_ms(system, setting, alone=alone), 0.5, 1))
+        rows.append(cells)
+    headings = [f"{system}, {when}" for system in samples.systems for when in ("alone", "in the rounds")]
+    return _table(["round trip", *headings], rows, text_columns=1)
 
 
 def _quantile_cell(values_ms: Sequence[float], share: float, digits: int) -> str:

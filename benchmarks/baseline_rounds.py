@@ -1,7 +1,7 @@
-"""Measures several clusters side by side, in rounds.
+"""Measures the commits and failovers of several clusters that run side by side.
 
-A round has three phases, and all clusters are in the same phase: commits, a kill of each leader, and the restarts.
-Only the restarts need much CPU, and nothing is measured during them.
+All clusters go through the steps of a round together. Only the restarts need much CPU, and nothing is measured during
+them.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator.distances import CLOUDS
 
-COMMITS_A_ROUND = 3
+# Each kill gives a remaining cloud about an even chance to lead. A cloud that never leads gets no samples.
+MAX_ROUNDS_FOR_ALL_LEADERS = 16
 # The clusters take turns, so that no two commits or kills need the CPU at the same moment.
-TURN_S = 0.025
+TURN_S = 0.015
 # The leader is killed so long after it was sent a last write. By then it has passed the write on.
 LAST_WRITE_S = 0.015
 POLL_S = 0.01
@@ -39,21 +40,36 @@ class Rounds:
             await cluster.start()
         await _together(cluster.connect(cloud) for cluster in self._clusters for cloud in CLOUDS)
 
-    async def run_one(self) -> None:
+    async def kill_leaders(self) -> None:
+        """Run one round: commit once in each cluster, kill each leader, and bring the killed nodes back."""
         await self._find_leaders()
+        turns = range(len(self._clusters))
         with self._counting_cpu():
-            await _together(self._commit_in_turn(turn) for turn in range(len(self._clusters)))
-            await _together(self._fail_over(turn) for turn in range(len(self._clusters)))
+            await _together(self._commit_in_turn(turn, alone=False) for turn in turns)
+            await _together(self._fail_over(turn) for turn in turns)
         await _together(map(_bring_back, self._clusters, self._leaders))
 
-    async def commit_alone(self, clusters: Sequence[Cluster], count: int) -> None:
-        """Measure commits of some clusters, as a control. The caller has stopped the others."""
-        leaders = [await _agreed_leader(cluster) for cluster in clusters]
-        for _ in range(count):
-            for cluster, leader in zip(clusters, leaders, strict=True):
-                # A process that has just worked answers sooner than one that has slept, so keep a round's pace.
-                await asyncio.sleep(TURN_S * len(self._clusters) / len(clusters))
-                await self._commit(cluster, leader, alone=True)
+    async def measure_commits(self, count: int) -> None:
+        """Measure so many commits in each cluster, and with unequal distances so many with each leader.
+
+        All clusters must have the same distances, and no others may run. Since the orchestrator cannot hand its
+        leadership over, leaders are killed until each cloud has had its turn.
+        """
+        wanted_leaders = 1 if self._clusters[0].distances.are_equal else len(CLOUDS)
+        measured_leaders: list[set[str]] = [set() for _ in self._clusters]
+        for _ in range(MAX_ROUNDS_FOR_ALL_LEADERS):
+            await self._find_leaders()
+            turns = [
+                turn for turn, leader in enumerate(self._leaders) if leader not in measured_leaders[turn]
+            ]
+            for turn in turns:
+                measured_leaders[turn].add(self._leaders[turn])
+            for _ in range(count):
+                await _together(self._commit_in_turn(turn, alone=True) for turn in turns)
+            if all(len(leaders) >= wanted_leaders for leaders in measured_leaders):
+                return
+            await _together(self._fail_over(turn) for turn in range(len(self._clusters)))
+            await _together(map(_bring_back, self._clusters, self._leaders))
 
     async def _find_leaders(self) -> None:
         async def find(turn: int, cluster: Cluster) -> None:
@@ -66,12 +82,10 @@ class Rounds:
         self._leaders = [""] * len(self._clusters)
         await _together(find(turn, cluster) for turn, cluster in enumerate(self._clusters))
 
-    async def _commit_in_turn(self, turn: int) -> None:
-        started_s = time.monotonic()
-        for number in range(COMMITS_A_ROUND):
-            due_s = started_s + TURN_S * (turn + number * len(self._clusters))
-            await asyncio.sleep(due_s - time.monotonic())
-            await self._commit(self._clusters[turn], self._leaders[turn], alone=False)
+    async def _commit_in_turn(self, turn: int, *, alone: bool) -> None:
+        # Even the first cluster pauses, so that its nodes have finished with the write before.
+        await asyncio.sleep(TURN_S * (1 + turn))
+        await self._commit(self._clusters[turn], self._leaders[turn], alone=alone)
 
     async def _commit(self, cluster: Cluster, leader: str, *, alone: bool) -> None:
         sent_s = time.monotonic()

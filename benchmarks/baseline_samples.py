@@ -23,13 +23,13 @@ RESAMPLES = 1000
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """One write at the leader. alone: whether the clusters at other distances had been stopped"""
+    """One write at the leader. alone: False for a write in a round of kills, which serves only as a control"""
 
     system: str
     distances: Distances
     leader: str
     latency_ms: float
-    alone: bool = False
+    alone: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ class Samples:
     """All that a study has measured.
 
     left_out:               {system: the number of writes and kills during which the leader changed by itself}
-    busy_ticks, idle_ticks: the time of all CPUs while samples were taken
+    busy_ticks, idle_ticks: the time of all CPUs during the rounds of kills, without their restarts
     """
 
     commits: list[Commit] = field(default_factory=list)
@@ -105,7 +105,7 @@ class Samples:
         unequal = [distances for distances in measured if not distances.are_equal]
         return equal + [Setting(distances, leader) for distances in unequal for leader in CLOUDS]
 
-    def commit_ms(self, system: str, setting: Setting, *, alone: bool = False) -> list[float]:
+    def commit_ms(self, system: str, setting: Setting, *, alone: bool = True) -> list[float]:
         commits = filter(setting.includes, self.commits)
         return [commit.latency_ms for commit in commits if commit.system == system and commit.alone == alone]
 

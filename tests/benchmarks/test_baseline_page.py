@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.baseline import measure
+from benchmarks.baseline import running
 from benchmarks.baseline_clusters import ETCD, OURS, EtcdProcesses, OrchestratorProcesses
 from benchmarks.baseline_page import Conditions, Study, page, write, write_all
 from benchmarks.baseline_samples import Commit, Failover, Ratio, Samples, Setting, supported_quantile
@@ -75,9 +75,13 @@ def test_the_data_and_the_plots_are_written_beside_the_page(tmp_path):
 def test_no_real_commit_is_faster_than_its_limit():
     samples = Samples()
     distances = Distances(40, 60, 80)
-    asyncio.run(
-        measure([OrchestratorProcesses, EtcdProcesses], [distances], samples, kills=3, time_limit_s=0)
-    )
+
+    async def measure():
+        async with running([OrchestratorProcesses, EtcdProcesses], [distances], samples) as rounds:
+            await rounds.measure_commits(3)
+            await rounds.kill_leaders()
+
+    asyncio.run(measure())
     assert samples.systems == [OURS, ETCD]
     assert {failover.system for failover in samples.failovers} == {OURS, ETCD}
     for commit in samples.commits:
