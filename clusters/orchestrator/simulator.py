@@ -129,7 +129,7 @@ class SimCluster(Harms):
         # Each step is (time in ns, the node's number, the kind of step, a detail); see `trace`.
         self.steps: list[tuple[int, int, int, int]] | None = [] if keeps_events else None
 
-        self.network = Network(self.loop, seed, knobs, distances or Distances.equal(2 * cross_cloud_ms))
+        self.network = Network(self.loop, seed, knobs, cross_cloud_ms, distances)
         self._nodes: dict[str, SimNode] = {}
         # The observer must exist before the nodes, because each node passes it to its checks.
         self.watching = watch(self.nodes, self._term_at, self._terms) if watch is not None else None

@@ -9,7 +9,6 @@ import pytest
 
 from crosswind.clusters.machine.loop import VirtualLoop
 from crosswind.clusters.orchestrator import sites
-from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.simulation.network import HELD, LATE_NS, NEAR_NS, SILENT_NS, Network
 
@@ -23,7 +22,7 @@ class Wire:
 
     def __init__(self, seed: int = 1, **knobs: Any) -> None:
         self.loop = VirtualLoop()
-        self.network = Network(self.loop, seed, Knobs(**knobs), Distances())
+        self.network = Network(self.loop, seed, Knobs(**knobs), 25.0)
         self.came: list[tuple[int, float]] = []
         self.sent = 0
 

@@ -96,10 +96,17 @@ class Link:
 class Network:
     """Carries messages between sites. Each link uses its own random numbers to decide on loss and delay."""
 
-    def __init__(self, loop: VirtualLoop, seed: int, knobs: Knobs, distances: Distances) -> None:
+    def __init__(
+        self,
+        loop: VirtualLoop,
+        seed: int,
+        knobs: Knobs,
+        cross_cloud_ms: float,
+        distances: Distances | None = None,
+    ) -> None:
         self._loop = loop
         self._seed = seed
-        self._distances = distances
+        self._distances = distances or Distances.equal(2 * cross_cloud_ms)
         self._jitter_ns = int(knobs.jitter_ms * MS)
         self._samples_ns = [int(ms * MS) for ms in knobs.link_samples_ms]
         self._links: dict[Pair, Link] = {}
