@@ -56,6 +56,7 @@ nav:
       - docs/your-system.md
       - docs/jobs-workload.md
       - docs/your-history.md
+      - docs/cluster.md
   - How-to:
       - docs/ci.md
       - docs/hunt.md
@@ -110,6 +111,7 @@ nav:
           - docs/history-files.md
       - The orchestrator:
           - docs/orchestrator.md
+          - docs/cluster-reference.md
           - docs/simulator.md
           - docs/containers.md
           - docs/event-log.md

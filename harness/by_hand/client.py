@@ -33,6 +33,7 @@ T = TypeVar("T")
 # After this long without an answer, the client asks another node. A shorter time finds a new leader sooner, but
 # gives up on a leader that is only slow.
 ATTEMPT_TIMEOUT_S = 3.0
+POLL_S = 0.2
 
 
 class ClusterUnavailable(ClusterError):
@@ -121,6 +122,17 @@ class ClusterClient:
     def status(self) -> ClusterStatus:
         """Return each node's role, term and commit index, and the workers. This also works without a leader."""
         return self._wait_for(read_status(self.location, self._conversations))
+
+    def wait_for_leader(self) -> str:
+        """Wait until a majority confirms a leader, and return its name."""
+        deadline_s = time.monotonic() + self._timeout_s
+        while True:
+            status = self.status()
+            if status.leader is not None:
+                return status.leader
+            if time.monotonic() > deadline_s:
+                raise ClusterUnavailable(status.problem)
+            time.sleep(POLL_S)
 
     def put(self, key: str, value: str) -> int:
         """Set a key's value. Return the index of the committed entry in the log."""

@@ -50,7 +50,7 @@ def add_commands(commands: Commands) -> None:
 
 def partition(options: argparse.Namespace) -> int:
     with connect(options) as cluster:
-        cloud = sites.cloud(_leader(cluster, options.timeout)) if options.cloud == LEADER else options.cloud
+        cloud = sites.cloud(cluster.wait_for_leader()) if options.cloud == LEADER else options.cloud
         clouds = [cloud] if options.other is None else _two_clouds(cloud, options.other)
         return _carry_out(cluster, Request("partition", clouds))
 
@@ -68,7 +68,7 @@ def pause_or_kill(options: argparse.Namespace) -> int:
     with connect(options) as cluster:
         targets = set(options.targets)
         if LEADER in targets:
-            targets.add(_leader(cluster, options.timeout))
+            targets.add(cluster.wait_for_leader())
         processes = [name for name in PROCESSES if name in targets or sites.cloud(name) in targets]
         return _carry_out(cluster, Request(options.kind, processes))
 
@@ -81,7 +81,7 @@ def heal(options: argparse.Namespace) -> int:
             if time.monotonic() > deadline_s:
                 raise ClusterUnavailable(f"{unreachable[0]} still does not answer; see its output")
             time.sleep(POLL_S)
-        print(f"{_leader(cluster, options.timeout)} leads")
+        print(f"{cluster.wait_for_leader()} leads")
     return exit_code
 
 
@@ -96,18 +96,6 @@ def _carry_out(cluster: ClusterClient, request: Request) -> int:
         raise ClusterError(f"the cluster in {directory} is starting or stopping; try again in a moment")
     print("\n".join(reply.lines), flush=True)
     return 0 if reply.proven else EXIT_NO
-
-
-def _leader(cluster: ClusterClient, timeout_s: float) -> str:
-    """Wait for a leader, and return its name. Raises ClusterUnavailable."""
-    deadline_s = time.monotonic() + timeout_s
-    while True:
-        status = cluster.status()
-        if status.leader is not None:
-            return status.leader
-        if time.monotonic() > deadline_s:
-            raise ClusterUnavailable(status.problem)
-        time.sleep(POLL_S)
 
 
 def _two_clouds(cloud: str, other: str) -> list[str]:

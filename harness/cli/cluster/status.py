@@ -1,4 +1,4 @@
-"""`crosswind cluster status`: prints the nodes and the workers."""
+"""`crosswind cluster status` and `leader`: print the nodes and the workers, or only the leader."""
 
 from __future__ import annotations
 
@@ -16,6 +16,13 @@ from crosswind.harness.cli.cluster.command import EXIT_NO, Commands, add_command
 def add_commands(commands: Commands) -> None:
     parser = add_command(commands, "status", "show roles, terms, commit indexes and workers", show_status)
     add_format_flag(parser)
+    add_command(commands, "leader", "wait for a leader, and print its name", show_leader)
+
+
+def show_leader(options: argparse.Namespace) -> int:
+    with connect(options) as cluster:
+        print(cluster.wait_for_leader())
+    return 0
 
 
 def show_status(options: argparse.Namespace) -> int:

@@ -21,7 +21,10 @@ def nothing_runs(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
-        ("status", "no cluster runs; start one with `crosswind cluster up`, or in containers with `make sim-up`"),
+        (
+            "status",
+            "no cluster runs; start one with `crosswind cluster up`, or in containers with `make sim-up`",
+        ),
         ("heal --cluster docker", "start one with `make sim-up`"),
         ("get a --cluster nowhere", "start one with `crosswind cluster up --cluster nowhere`"),
         ("up --cluster docker", "start the containers with `make sim-up`"),
