@@ -71,6 +71,9 @@ USER 10001:10001
 CMD ["python", "-m", "compose.node.worker"]
 
 FROM node AS clients
+# The clients of the workload `jobs` read and write the object store.
+COPY --from=worker-deps /worker-site /opt/worker-site
+ENV PYTHONPATH=/app:/opt/site:/opt/worker-site
 COPY compose/__init__.py compose/
 COPY compose/node compose/node
 COPY crosswind/__init__.py crosswind/_log.py crosswind/_moved.py crosswind/_polling.py crosswind/

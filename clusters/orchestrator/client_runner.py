@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import os
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +18,10 @@ from crosswind.clusters.orchestrator.observer import Observer
 from crosswind.system.orchestrator import client as commands
 from crosswind.system.orchestrator import object_client as objects
 from crosswind.system.orchestrator.client import Client, Refused, Service, Unresolved
-from crosswind.system.orchestrator.object_client import ObjectClient
+from crosswind.system.orchestrator.job_operations import TIMEOUT_S, JobOperations
+from crosswind.system.orchestrator.jobs.client import JobClient
+from crosswind.system.orchestrator.mapreduce.bucket import S3Bucket
+from crosswind.system.orchestrator.object_client import BUCKET, ObjectClient
 from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
 if TYPE_CHECKING:
@@ -48,6 +52,7 @@ class Carrier:
     def __init__(self, tls: Tls | None) -> None:
         self._tls = tls
         self._clients: dict[str, Client | ObjectClient] = {}
+        self._job_clients: dict[str, JobOperations] = {}
         self._observer: Observer | None = None
 
     async def open(self, service: Service, client_id: str, deadline_s: float, **how: Any) -> dict[str, Any]:
@@ -65,6 +70,26 @@ class Carrier:
     async def close(self, client_id: str) -> None:
         await self._client(client_id).close()
         del self._clients[client_id]
+
+    async def open_jobs(self, client_id: str, addresses: dict[str, str], cluster_id: str) -> None:
+        """Open a client of the workload `jobs`."""
+        client = JobClient(addresses, cluster_id=cluster_id, tls=self._tls, timeout_s=TIMEOUT_S)
+        self._job_clients[client_id] = JobOperations(client, _bucket())
+
+    async def call_jobs(
+        self, client_id: str, operation: str, arguments: list[Any], ask_twice: bool
+    ) -> dict[str, Any]:
+        """Call a method of JobOperations. Return a dict as `submit` does, but always with "node"."""
+        client = self._job_clients[client_id]
+        client.ask_twice = ask_twice
+        try:
+            answer = await getattr(client, operation)(*arguments)
+        except (Refused, Unresolved) as error:
+            return _failure(error)
+        return {"answer": answer, "node": client.node}
+
+    async def close_jobs(self, client_id: str) -> None:
+        await self._job_clients.pop(client_id).close()
 
     async def observe(self, **how: Any) -> None:
         """Create an Observer with the given keyword arguments."""
@@ -86,6 +111,8 @@ class Carrier:
     async def end(self) -> None:
         for client in self._clients.values():
             await client.close()
+        for job_client in self._job_clients.values():
+            await job_client.close()
         if self._observer is not None:
             await self._observer.close()
 
@@ -103,11 +130,20 @@ class Carrier:
 async def _outcome_of(call: Any) -> dict[str, Any]:
     try:
         answer = await call
-    except Refused as error:
-        return {"refused": str(error), "node": error.node}
-    except Unresolved as error:
-        return {"unresolved": str(error), "node": error.node}
+    except (Refused, Unresolved) as error:
+        return _failure(error)
     return {"answer": None if answer is None else pack(answer)}
+
+
+def _failure(error: Refused | Unresolved) -> dict[str, Any]:
+    outcome = "refused" if isinstance(error, Refused) else "unresolved"
+    return {outcome: str(error), "node": error.node}
+
+
+@cache
+def _bucket() -> S3Bucket:
+    """Return the bucket of the cluster's store. The compose file gives its address and credentials."""
+    return S3Bucket(os.environ["MINIO_ENDPOINT"], BUCKET)
 
 
 async def _credentials() -> Tls | None:

@@ -27,7 +27,7 @@ from crosswind.clusters.orchestrator import compose, launch, node_files, sites
 from crosswind.clusters.orchestrator.deployment import START_TIMEOUT_S, Deployment
 from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.observer import Observed
-from crosswind.clusters.orchestrator.remote import RemoteClient, RemoteObserver
+from crosswind.clusters.orchestrator.remote import RemoteClient, RemoteJobOperations, RemoteObserver
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.system.orchestrator.client import Service
 
@@ -47,6 +47,7 @@ class DockerCluster(Observed, HasDisks):
     data_dir:       the directory for measurements of the host's lag and for the stderr of helper processes
     mutant:         the planted bug with which the control plane starts
     store:          ignored, because this cluster always has an object store
+    jobs:           whether the clients of a run submit jobs
     attach:         whether to use the cluster that `make sim-up` has started. The data of its control plane is
                     deleted first, and the cluster keeps running afterwards
     disks:          whether the logs of the control plane are on disks that can lose power, as in LocalCluster
@@ -77,6 +78,7 @@ class DockerCluster(Observed, HasDisks):
         data_dir: Path,
         mutant: str | None = None,
         store: bool = True,
+        jobs: bool = False,
         attach: bool = False,
         disks: bool = False,
         env: Mapping[str, str] | None = None,
@@ -107,6 +109,7 @@ class DockerCluster(Observed, HasDisks):
         }
         self.starts: dict[str, int] = {}
         self.exits: list[NodeExit] = []
+        self.runs_jobs = jobs
         self._attach = attach
         # The object store of `make sim-up` still has the objects of other runs, so our keys get a unique prefix.
         self._prefix = f"{time.time_ns():x}/" if attach else ""
@@ -262,6 +265,14 @@ class DockerCluster(Observed, HasDisks):
         # One process runs all clients of a cloud.
         pipe = self._running("client").carriers[sites.cloud(site)]
         return RemoteClient(pipe, service, client_id, arguments)
+
+    def job_operations(self, site: str, pinned: str | None) -> RemoteJobOperations:
+        """Return a client of the workload `jobs` at this site, in the clients' container."""
+        addresses = self.addresses(site)
+        if pinned:
+            addresses = {pinned: addresses[pinned]}
+        pipe = self._running("job_operations").carriers[sites.cloud(site)]
+        return RemoteJobOperations(pipe, addresses, self.cluster_id)
 
     def _observer_or_none(self) -> RemoteObserver | None:
         return self._up.observer if self._up else None

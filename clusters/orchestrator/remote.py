@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.machine.pipe import Pipe
@@ -16,6 +17,9 @@ if TYPE_CHECKING:
 SLACK_S = 20.0
 # A submit takes at most six attempts of a second.
 SUBMIT_S = 6.0
+# An operation on a job may read two objects, and tries each for a minute if the store does not answer.
+JOB_OPERATION_S = 140.0
+_JOB_CLIENT_NUMBERS = count(1)
 
 
 class RemoteClient:
@@ -54,6 +58,60 @@ class RemoteClient:
 
     async def close(self) -> None:
         await self._pipe.ask("close", client_id=self._client_id)
+
+
+class RemoteJobOperations:
+    """A JobOperations that runs in a container."""
+
+    uncertain: tuple[type[Exception], ...] = (Unresolved,)
+
+    def __init__(self, carrier: Pipe, addresses: Mapping[str, str], cluster_id: str) -> None:
+        self._pipe = carrier
+        self._addresses = addresses
+        self._cluster_id = cluster_id
+        self._client_id = f"jobs-{next(_JOB_CLIENT_NUMBERS)}"
+        self.node: str | None = None
+        self.index: int | None = None
+        self.ask_twice = False
+
+    async def open(self, deadline_s: float) -> None:
+        await self._pipe.ask(
+            "open_jobs",
+            timeout_s=deadline_s + SLACK_S,
+            client_id=self._client_id,
+            addresses=self._addresses,
+            cluster_id=self._cluster_id,
+        )
+
+    async def close(self) -> None:
+        await self._pipe.ask("close_jobs", client_id=self._client_id)
+
+    async def submit(self, job: str, records: Sequence[int]) -> None:
+        await self._call("submit", job, records)
+
+    async def submit_failing(self, job: str, records: Sequence[int]) -> None:
+        await self._call("submit_failing", job, records)
+
+    async def state(self, job: str) -> Any:
+        return await self._call("state", job)
+
+    async def output(self, job: str) -> Any:
+        return await self._call("output", job)
+
+    async def attempts(self, job: str) -> Any:
+        return await self._call("attempts", job)
+
+    async def _call(self, operation: str, *arguments: Any) -> Any:
+        outcome = await self._pipe.ask(
+            "call_jobs",
+            timeout_s=JOB_OPERATION_S + SLACK_S,
+            client_id=self._client_id,
+            operation=operation,
+            arguments=arguments,
+            ask_twice=self.ask_twice,
+        )
+        self.node = outcome["node"]
+        return _answer_or_raise(outcome)
 
 
 def _answer_or_raise(outcome: dict[str, Any]) -> Any:

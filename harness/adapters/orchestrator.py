@@ -306,8 +306,6 @@ def _check_attach(plan: Plan) -> None:
 
 
 def _check_workload(workload: str, cluster: str) -> None:
-    if workload == "jobs" and cluster == "docker":
-        raise PlanError("--workload=jobs --cluster=docker: use --cluster=local or --cluster=simulator")
     methods = {*dir(Operations), *dir(JobOperations)}
     if missing := sorted(WORKLOADS[workload].methods - methods):
         alternatives = [name for name, other in WORKLOADS.items() if other.methods <= methods]
