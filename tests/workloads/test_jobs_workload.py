@@ -1,0 +1,121 @@
+"""The workload `jobs`: what it draws, how it reads a client's answers, and how it ends."""
+
+import asyncio
+import time
+from collections import Counter
+from random import Random
+
+import pytest
+
+from crosswind.system.interface import Fail
+from crosswind.workloads.answers import ShapeError
+from crosswind.workloads.jobs import OPEN_JOBS, Jobs
+
+
+class Client:
+    """A scheduler whose jobs are all in one state, which the test chooses."""
+
+    def __init__(self, state="running", attempts=(), refuses=False):
+        self.submitted = []
+        self.failing = []
+        self.state_of_jobs = state
+        self._attempts = attempts
+        self._refuses = refuses
+
+    async def submit(self, job, records):
+        self.submitted.append((job, tuple(records)))
+        if self._refuses:
+            raise Fail("full")
+
+    async def submit_failing(self, job, records):
+        self.failing.append(job)
+
+    async def state(self, job):
+        return self.state_of_jobs
+
+    async def output(self, job):
+        return []
+
+    async def attempts(self, job):
+        return self._attempts
+
+
+async def drive(workload, client, count):
+    rng = Random(1)
+    for _ in range(count):
+        f, value = workload.draw(rng)
+        try:
+            await workload.call(client, f, value)
+        except Fail:
+            continue
+
+
+async def last_look(workload, client):
+    """Return the operations of the final reads."""
+    (drain,) = workload.drains(first=True)
+    reads = drain(client)
+    operations = []
+    answer = None
+    while True:
+        try:
+            operations.append(reads.send(answer))
+        except StopIteration:
+            return operations
+        answer = await workload.call(client, *operations[-1])
+
+
+def test_records_are_unique_and_some_jobs_are_repeated_or_meant_to_fail():
+    client = Client("succeeded")
+    asyncio.run(drive(Jobs(), client, 1000))
+    submissions = Counter(client.submitted)
+    records = [record for _, job_records in submissions for record in job_records]
+    assert len(records) == len(set(records))
+    assert max(submissions.values()) > 1
+    assert client.failing
+
+
+def test_only_a_few_jobs_are_unfinished_at_a_time():
+    client = Client("running")
+    asyncio.run(drive(Jobs(without={"submit_failing"}), client, 1000))
+    assert len(set(client.submitted)) == OPEN_JOBS
+    assert not client.failing
+
+
+def test_the_final_reads_look_for_refused_jobs_too():
+    async def run():
+        workload = Jobs(without={"submit_failing", "attempts"})
+        await drive(workload, client, 200)
+        return await last_look(workload, client)
+
+    client = Client(None, refuses=True)
+    operations = asyncio.run(run())
+    assert {value["job"] for f, value in operations if f == "output"} == {job for job, _ in client.submitted}
+    assert {f for f, _ in operations} == {"state", "output"}
+
+
+@pytest.mark.parametrize(("state", "catch_up_s", "waits"), [("running", 0.01, OPEN_JOBS), ("failed", 600, 0)])
+def test_the_final_reads_say_when_they_have_given_up(state, catch_up_s, waits):
+    async def run():
+        workload = Jobs()
+        workload.catch_up_s = catch_up_s
+        await drive(workload, Client("running"), 200)
+        return await last_look(workload, Client(state))
+
+    assert sum("waited_s" in value for _, value in asyncio.run(run())) == waits
+
+
+def test_attempts_are_recorded_on_the_clock_of_the_run():
+    before_ns = time.monotonic_ns()
+    client = Client(attempts=[{"task": 3, "worker": "w", "started": time.time() - 1000}])
+    (attempt,) = asyncio.run(Jobs().call(client, "attempts", {"job": "j1"}))["attempts"]
+    assert attempt["started_ns"] == pytest.approx(before_ns - 1000e9, abs=60e9)
+    assert attempt["ended_ns"] is None
+
+
+@pytest.mark.parametrize(
+    ("f", "client", "remedy"),
+    [("state", Client("DONE"), "'succeeded'"), ("attempts", Client(attempts=[{"task": 1}]), "'worker'")],
+)
+def test_an_answer_of_another_form_is_refused(f, client, remedy):
+    with pytest.raises(ShapeError, match=remedy):
+        asyncio.run(Jobs().call(client, f, {"job": "j1"}))
