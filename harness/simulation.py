@@ -16,6 +16,7 @@ from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import sites
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs, Tuning, drawn
 from crosswind.clusters.orchestrator.simulator import SimCluster
+from crosswind.harness import worker_faults
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Trial
 from crosswind.nemesis.nemesis import Step
@@ -42,7 +43,8 @@ def schedule_of(plan: Plan) -> Schedule:
         return plan.steps
     workers = sites.WORKERS if _has_worker_faults(plan) else ()
     nodes = sites.control_plane(plan.nodes)
-    return draw(plan.nemeses, plan.seed, nodes, workers, plan.length_s, capabilities=SimCluster.capabilities)
+    steps = draw(plan.nemeses, plan.seed, nodes, workers, plan.length_s, capabilities=SimCluster.capabilities)
+    return tuple(map(worker_faults.adapted, steps))
 
 
 def tuning(plan: Plan, schedule: Sequence[Step] | None = None, *, inside: bool = True) -> Tuning:
@@ -61,6 +63,8 @@ def tuning(plan: Plan, schedule: Sequence[Step] | None = None, *, inside: bool =
 
 
 def _has_worker_faults(plan: Plan) -> bool:
+    if any(fault.aim in worker_faults.AIMS for fault in plan.aimed_faults.values()):
+        return True
     return any(nemesis.on == "workers" for nemesis in plan.faults().values())
 
 

@@ -115,7 +115,10 @@ def aimed_at(cluster: Cluster, aim: str) -> tuple[str, ...]:
     """Return the processes that `aim` names: a role's nodes, or one node, worker or service. "" means all nodes."""
     if aim in cluster.workers or aim in cluster.services:
         return (aim,)
-    return tuple(node for node in cluster.nodes if not aim or aim in (node, cluster.roles[node]))
+    if not aim:
+        return tuple(cluster.nodes)
+    nodes = tuple(node for node in cluster.nodes if aim in (node, cluster.roles[node]))
+    return nodes or tuple(worker for worker in cluster.workers if cluster.roles.get(worker) == aim)
 
 
 def ends_of(links: Sequence[Link]) -> tuple[str, ...]:

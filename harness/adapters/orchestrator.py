@@ -17,7 +17,7 @@ from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator import object_store, sites
 from crosswind.clusters.orchestrator.registry import CLUSTERS
-from crosswind.harness import simulation
+from crosswind.harness import simulation, worker_faults
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clock import Clock, now_s
 from crosswind.harness.defaults import DEFAULT_NEMESES, DEFAULT_WORKLOADS
@@ -102,6 +102,9 @@ class Orchestrator(System[Clouds]):
             )
         return {node: sites.ROLES[node] for node in sites.control_plane(plan.nodes)}
 
+    def worker_roles(self) -> Mapping[str, str]:
+        return {worker: sites.ROLES[worker] for worker in sites.WORKERS}
+
     def check(self, plan: Plan) -> None:
         """Raise PlanError if the orchestrator cannot run the plan."""
         if plan.client_processes:
@@ -119,6 +122,7 @@ class Orchestrator(System[Clouds]):
         if plan.attach:
             _check_attach(plan)
         _check_workload(plan.workload, plan.cluster)
+        _check_aims(plan)
         for name, nemesis in plan.faults().items():
             if plan.nodes < nemesis.min_nodes:
                 raise PlanError.about(
@@ -149,7 +153,7 @@ class Orchestrator(System[Clouds]):
         return NEMESES[name]
 
     def adapt(self, step: Step, cluster: Clouds) -> Step:
-        return step
+        return worker_faults.adapted(step)
 
     def clock(self, plan: Plan) -> Clock:
         return CLUSTERS[plan.cluster].clock()
@@ -303,6 +307,15 @@ def _check_attach(plan: Plan) -> None:
             "a running cluster has ordinary disks,"
             " which cannot be made to fail; leave out --attach or the disk faults",
         )
+
+
+def _check_aims(plan: Plan) -> None:
+    for fault, (name, aim) in plan.aimed_faults.items():
+        if aim in worker_faults.AIMS and name not in worker_faults.FAULTS:
+            raise PlanError.about(
+                f"--nemesis={fault}",
+                f"only these faults can be aimed at workers: {', '.join(worker_faults.FAULTS)}",
+            )
 
 
 def _check_workload(workload: str, cluster: str) -> None:

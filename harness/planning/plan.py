@@ -132,7 +132,7 @@ class Plan:
         roles = self.subject.roles(self)
         self._set("nodes", len(roles))
         self._set("not_given", tuple(name for name in self.not_given if name != "nodes"))
-        self._check_aims(roles)
+        self._check_aims({**roles, **self.subject.worker_roles()})
         self._check_pairs(roles)
 
         self._check_numbers()
@@ -636,6 +636,10 @@ class Planner(Protocol):
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
     ) -> list[tuple[str, tuple[str, ...]]]:
         """Return (workload, faults) for each run to make. Use defaults if `workloads` or `nemeses` is empty."""
+
+    def worker_roles(self) -> Mapping[str, str]:
+        """Return {worker: role} of the processes that faults can be aimed at, but that do not count as nodes."""
+        return {}
 
     def roles(self, plan: Plan) -> Mapping[str, str]:
         """Return {node: role}. Raises PlanError for a number of nodes that the system cannot have."""
