@@ -114,6 +114,7 @@ nav:
           - docs/cluster-reference.md
           - docs/simulator.md
           - docs/containers.md
+          - docs/requirements.md
           - docs/event-log.md
       - CHANGELOG.md
       - ARCHITECTURE.md

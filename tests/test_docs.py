@@ -94,6 +94,14 @@ def test_links_lead_somewhere_and_every_page_has_one():
     assert not pages - linked
 
 
+def test_the_tests_that_show_the_requirements_exist():
+    page = (ROOT / "docs" / "requirements.md").read_text(encoding="utf-8")
+    named = re.findall(r"`(tests/[\w/]+\.py)(?: -k (\w+))?`", page)
+    assert named
+    for file, keyword in named:
+        assert re.search(rf"^def test_\w*{keyword}", (ROOT / file).read_text("utf-8"), re.MULTILINE), keyword
+
+
 def test_the_reference_has_every_command_and_public_name():
     page = (ROOT / "docs" / "reference.md").read_text(encoding="utf-8")
     names = [f"`crosswind {command.name}" for command in COMMANDS] + [
