@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 
 import pytest
 
@@ -84,6 +85,7 @@ def test_a_job_outlives_its_worker_its_leader_and_a_restart_of_all_nodes(tmp_pat
         await work_until_done(jobs, work)
         assert [job.spec.id for job in (await jobs.list()).jobs] == ["j"]
         _, metrics = nodes.get(jobs.node, "/metrics")
+        assert json.loads(nodes.get(jobs.node, "/jobs")[1])["jobs"][0]["state"] == "succeeded"
         await jobs.close()
         await work.close()
         return metrics

@@ -10,6 +10,7 @@ from google.protobuf.json_format import MessageToDict
 from crosswind.system.orchestrator.control_plane.state_machine import TICK, StateMachine
 from crosswind.system.orchestrator.jobs import limits, placement, records
 from crosswind.system.orchestrator.jobs.dispatcher import Dispatcher, JobSettings
+from crosswind.system.orchestrator.jobs.overview import overview
 from crosswind.system.orchestrator.jobs.placement import Worker
 from crosswind.system.orchestrator.jobs.scheduler import Rejection
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
@@ -260,6 +261,14 @@ def test_a_node_that_restores_a_snapshot_after_each_entry_ends_in_the_same_state
 @pytest.mark.parametrize("command", [None, [], {"submit": 1}, {"nothing": {}}, {"at_ms": -1}])
 def test_a_malformed_command_changes_nothing(command):
     assert Leader().commit(json.dumps({"op": "job", "command": command}).encode()).outcome == "malformed"
+
+
+def test_the_page_gets_attempts_but_none_of_the_users_data(leader):
+    leader.fail(leader.take(FAR), message="secret", record="secret", is_user_error=True)
+    shown = overview(leader.machine.scheduler)
+    [attempt] = shown["jobs"][0]["attempts"]
+    assert (attempt["task"], attempt["worker"], attempt["state"]) == ("map 0", FAR.id, "failed")
+    assert "secret" not in json.dumps(shown)
 
 
 def test_a_full_scheduler_refuses_until_a_job_ends(leader):

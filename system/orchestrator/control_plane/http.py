@@ -1,4 +1,4 @@
-"""A node's HTTP server: the page at /, and /status, /health, /cluster-state and /metrics. All routes only read."""
+"""A node's HTTP server: the page at /, and /status, /health, /cluster-state, /jobs and /metrics. All only read."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from crosswind.system.orchestrator.control_plane.metrics import Metrics
 from crosswind.system.orchestrator.control_plane.registry import Registry
 from crosswind.system.orchestrator.control_plane.replica import ReadDone
 from crosswind.system.orchestrator.control_plane.urls import is_page_of_a_node, node_urls
+from crosswind.system.orchestrator.jobs.overview import overview
 
 READ_TIMEOUT_S = 0.8
 PAGE = Path(__file__).with_name("page.html")
@@ -36,6 +37,7 @@ class HttpServer:
         application.router.add_get("/status", self._status)
         application.router.add_get("/health", self._health)
         application.router.add_get("/cluster-state", self._cluster_state)
+        application.router.add_get("/jobs", self._jobs)
         application.router.add_get("/metrics", self._show_metrics)
         self._runner = web.AppRunner(application, access_log=None)
 
@@ -108,6 +110,10 @@ class HttpServer:
             "url": f"{leader_url}{request.path}" if leader_url else None,
         }
         return web.json_response(redirect, status=421 if leader else 503)
+
+    async def _jobs(self, _request: web.Request) -> web.Response:
+        """Answer with the newest jobs in this node's own state, which may lag behind the leader's."""
+        return web.json_response(overview(self._driver.replica.machine.scheduler))
 
     async def _show_metrics(self, _request: web.Request) -> web.Response:
         return web.Response(body=self._metrics.render(), headers={"Content-Type": CONTENT_TYPE_LATEST})
