@@ -112,6 +112,7 @@ nav:
       - The orchestrator:
           - docs/orchestrator.md
           - docs/cluster-reference.md
+          - docs/scheduler.md
           - docs/simulator.md
           - docs/containers.md
           - docs/requirements.md
