@@ -16,7 +16,8 @@ SETUP = ("make setup", "source .venv/bin/activate")
 # What the output must have too, if the page shows it. Names, indexes and times vary.
 SHOWN = re.compile(
     r"nine containers healthy|worker-aws-1 -> worker-\w+|leads the cluster in containers|committed at index|^ada$"
-    r"|started again|no fault is left|^partition of [^:]*|the links work again|^raft_\w+|PASS|1 passed|removed all",
+    r"|started again|no fault is left|^partition of [^:]*|the links work again|the delay has ended|resumed"
+    r"|^raft_\w+|PASS|1 passed|removed all",
     re.MULTILINE,
 )
 
