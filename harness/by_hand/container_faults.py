@@ -65,7 +65,7 @@ class ExistingContainers(DockerCluster):
             )
         self._up = self._deployment = _ExistingDeployment(containers, log_directory)
         # {container: the pid that it had when it was prepared for faults}
-        self._prepared_pids: dict[str, int] = {}
+        self._prepared_pids: dict[str, int | None] = {}
 
     async def prepare(self) -> None:
         """Prepare the running containers for faults. A user may have restarted some, which removes their rules."""
