@@ -176,6 +176,11 @@ class Judgement(Exploration):
             finding.rows = sorted(finding.rows, key=lambda row: row not in new_part.rows)
             finding.sentence = f"{new_part.sentence}, which is new: {finding.sentence}"
 
+    def would_fail(self, finding: Finding, known: Collection[str]) -> bool:
+        """Tell whether a finding that is not added yet would fail the exploration, or enter its baseline."""
+        counts_reviews = bool(self.accepted) or self.accepts_all
+        return (counts_reviews or not finding.guess) and not self._is_accepted(finding, known)
+
     def _is_accepted(self, finding: Finding, known: Collection[str]) -> bool:
         is_named = any(name in known for name in (finding.name, *finding.names, *finding.aliases))
         return is_named or bool(self.accepted and not self.lacking(finding))

@@ -16,7 +16,8 @@ from crosswind.harness.explore.judgement.findings import aliases, clause, findin
 from crosswind.harness.explore.judgement.late_work import Routine, watch
 from crosswind.harness.explore.judgement.learning import Expected
 from crosswind.harness.explore.judgement.rate_limits import is_raised_counter
-from crosswind.harness.explore.judgement.recovery import Spoiled, Step
+from crosswind.harness.explore.judgement.recovery import TIMERS_PENDING, Spoiled, Step
+from crosswind.harness.explore.judgement.repairs import Repairs
 from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import Change, Difference, State, differences
 from crosswind.harness.explore.state.differences import column_names
@@ -39,9 +40,23 @@ _REPEAT_NOT_JUDGED = (
 
 
 class UnderFault:
-    """Judges one trial with a fault. excused: remarks on what the rules allow"""
+    """Judges one trial with a fault.
 
-    def __init__(self, bench: Bench, expected: Expected, point: Point) -> None:
+    excused: remarks on what the rules allow
+    is_replay: whether the trial belongs to a shared watch, so that the timers of earlier trials must stay
+    """
+
+    def __init__(
+        self,
+        bench: Bench,
+        expected: Expected,
+        point: Point,
+        repairs: Repairs | None = None,
+        *,
+        is_replay: bool = False,
+    ) -> None:
+        self._repairs = repairs or Repairs(watch_s=0.0)
+        self._is_replay = is_replay
         self._bench, self._expected, self._point = bench, expected, point
         self._comparison, self._action = expected.comparison, expected.case.actions[0]
         self._once = expected.alone[0]
@@ -65,21 +80,47 @@ class UnderFault:
         is_success = reply.answer is Answer.SUCCESS
         linger_s = (self._bench.rules.within_s or _BACKOFF_S) if may_repeat else 0.0
         state = self._settle([self._once.state], linger_s, may_be_undone=not is_success)
-        if not (is_success or self._comparison.view(state)):
+        if not is_success:
+            return self._without_success(reply, state)
+        state = self._after_repair(state, self._once.state)
+        done = self._match(state, self._once.state)
+        return self._acknowledged(reply, state, done) if done.differences else None
+
+    def _without_success(self, reply: Reply, state: State) -> Finding | None:
+        """Judge the state after an error or a refusal."""
+        if not self._comparison.view(state):
             return None
         done = self._match(state, self._once.state)
-        if is_success:
-            return self._acknowledged(reply, state, done) if done.differences else None
         is_done = all(it.kind == "doubled" for it in done.unexplained)
         is_taken_back = any(map(self._comparison.is_unusual, done.differences)) and all(
             it.store == "stub" for it in self._once.state
         )
         is_refused = reply.answer is Answer.REFUSAL and is_done and not is_taken_back
-        if is_refused and (finding := self._refused(reply, state, done)):
-            return finding
+        if is_refused and self._refused(reply, state, done):
+            state = self._after_repair(state, ())
+            if not self._comparison.view(state):
+                return None
+            done = self._match(state, self._once.state)
+            if finding := self._refused(reply, state, done):
+                return finding
         if done.differences:
             return self._atomic(reply, state, done)
         return self._failed_with_all_work(reply, state, done)
+
+    def _after_repair(self, state: State, wanted: State) -> State:
+        """Return the state to judge, after a wait if the application may still repair it. Raises Spoiled."""
+        if not self._repairs.awaited(self._match(state, wanted)):
+            return state
+        # A timer of an earlier trial could make the repair, and so hide a bug of this one.
+        if self._bench.recovery.successes.current() and not self._is_replay:
+            raise Spoiled(TIMERS_PENDING)
+        state, repaired = self._repairs.wait(self._bench, state, lambda later: self._match(later, wanted))
+        for table in sorted(repaired):
+            self.excused.append(
+                f"{self._name} can leave `{table}` wrong after a fault;"
+                " the application repairs that by itself within late_watch_s"
+            )
+        return state
 
     def _failed_with_all_work(self, reply: Reply, state: State, done: Match) -> Finding | None:
         """Judge a request that has not succeeded, although the state is that of a whole run."""
@@ -191,6 +232,8 @@ class UnderFault:
             self._bench.stores.expire(locks)
             again = self._retry()
         retried = self._settle(ends, 0.0, may_be_undone=False)
+        nearest_end = min(ends, key=lambda end: self._match(retried, end).distance)
+        retried = self._after_repair(retried, nearest_end)
         # Two runs may double the work, so the nearer of the two ends shows what has gone wrong.
         matches = sorted((self._match_retried(retried, it) for it in ends), key=lambda it: it.distance)
         found = matches[0]

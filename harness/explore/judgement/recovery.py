@@ -11,6 +11,8 @@ from crosswind.harness.explore.judgement.successes import RecentSuccesses
 
 # If a case needs a restart again within so many resets, it is cheaper to restart with each of them.
 _SOON = 3
+# The symptom of a trial that must wait long, while the timers of earlier trials may still fire.
+TIMERS_PENDING = "may get late work of an earlier trial"
 
 
 class Step(StrEnum):

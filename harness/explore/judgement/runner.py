@@ -14,7 +14,8 @@ from crosswind.harness.explore.judgement.bench import Bench, Run
 from crosswind.harness.explore.judgement.controls import TOO_MANY
 from crosswind.harness.explore.judgement.faults import UnderFault
 from crosswind.harness.explore.judgement.learning import Expected
-from crosswind.harness.explore.judgement.recovery import Spoiled, Step
+from crosswind.harness.explore.judgement.recovery import TIMERS_PENDING, Spoiled, Step
+from crosswind.harness.explore.judgement.repairs import Repairs
 from crosswind.harness.explore.judgement.replies import answered, with_status
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.serial import Race
@@ -41,7 +42,6 @@ MOST_ATTEMPTS = 10
 _NO_TIMEOUT = (
     "another request has kept waiting on this link, so this one is assumed to have no timeout either"
 )
-_TIMERS_PENDING = "may get late work of an earlier trial"
 _FAILURE_NOT_WATCHED = (
     "a failed request is watched for late work only if its fault hit a stub or a mail server"
 )
@@ -68,6 +68,8 @@ class CaseRunner:
         self.watched_alone: set[Point] = set()
         # What has changed during the last such wait.
         self.late_changes: list[Difference] = []
+        self.repairs = Repairs(rig.late_watch_s)
+        self._was_watched = False
         self._leftovers: frozenset[str] | None = None
         self._unusual_reply: str | None = None
         self._may_be_disturbed = False
@@ -118,6 +120,7 @@ class CaseRunner:
             assumption=_NO_TIMEOUT if self._may_assume else "",
             leftovers=self._leftovers,
             unusual_reply=self._unusual_reply,
+            was_watched=self._was_watched,
             may_be_disturbed=self._may_be_disturbed,
         )
 
@@ -148,7 +151,7 @@ class CaseRunner:
         step, symptom = Step.RESET, ""
         for _ in range(MOST_ATTEMPTS):
             expected, recovery = self.expected, self.bench.recovery
-            if not self.bench.restarted or step is Step.LOGIN or symptom == _TIMERS_PENDING:
+            if not self.bench.restarted or step is Step.LOGIN or symptom == TIMERS_PENDING:
                 recovery.take(expected.case, step)
             self._is_fresh, expected.controls.spoiled = step is not Step.RESET, ""
             try:
@@ -201,6 +204,7 @@ class CaseRunner:
         self.bench.late_kinds, self.bench.waited_s = set(), 0.0
         self._leftovers = None
         self._unusual_reply = None
+        self._was_watched = False
         recent = self.bench.recovery.successes.current()
         self._may_be_disturbed = any(it.trial != f"{self.case.title}: {point}" for it in recent)
         try:
@@ -235,7 +239,7 @@ class CaseRunner:
         if self._may_assume and (self.number, link) in self.rig.probed:
             trial.outcome = Outcome.WAITED
             return None
-        judge = UnderFault(bench, expected, point)
+        judge = UnderFault(bench, expected, point, self.repairs, is_replay=is_replay)
         bench.reset(expected.case.start, restarts=may_restart)
         self.cluster.traffic.begin()
         try:
@@ -321,9 +325,10 @@ class CaseRunner:
         if watch_s and may_watch and (is_alone or judge.is_still_owed(reply, finding)):
             # The watch is long, so the timers of earlier trials would fire in it.
             if successes.current():
-                raise Spoiled(_TIMERS_PENDING)
+                raise Spoiled(TIMERS_PENDING)
             finding = judge.judge_after_watch(reply, watch_s, self.rig.routine)
             self.late_changes = judge.late_changes
+            self._was_watched = True
             self.cluster.traffic.read()
             self._faulted = [*self.messages]
             self._leftovers = frozenset() if is_alone else None

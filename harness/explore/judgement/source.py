@@ -18,11 +18,12 @@ from crosswind.harness.explore.judgement.chance import beside_controls
 from crosswind.harness.explore.judgement.late_work import Call, calls_of
 from crosswind.harness.explore.judgement.learning import Expected
 from crosswind.harness.explore.judgement.planner import CasePlanner
+from crosswind.harness.explore.judgement.repairs import repairable_tables
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.runner import MOST_ATTEMPTS, UNSTEADY, CaseRunner
 from crosswind.harness.explore.judgement.side_effects import Watch
 from crosswind.harness.explore.races.source import RaceSource
-from crosswind.harness.explore.running.attempt import Attempt, Plan
+from crosswind.harness.explore.running.attempt import Attempt, Plan, attempt
 from crosswind.harness.explore.running.runner import FailsWithoutFault
 from crosswind.harness.explore.running.survey import note_unseen
 from crosswind.harness.explore.search.progress import Progress
@@ -166,6 +167,9 @@ class CaseSource:
     def _attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
         """Make the first attempt, and again on fresh programs if late work of another trial may have failed it."""
         assert self._source
+        # A job does not know which tables the application repairs, so it may have judged too early.
+        if made and made.trial.finding and self.runner.repairs.tables:
+            made = None
         first = self._source.attempt(plan, made)
         finding = first.trial.finding
         if not (finding and first.may_be_disturbed) or finding.rule is Rule.ALIVE:
@@ -227,10 +231,48 @@ class CaseSource:
                 return failed
             if finding.rule is Rule.ALIVE or finding.gap:
                 return confirm(failed)
-            if made := beside_controls(failed, confirm, self.runner.expected, confirmed):
+            made = beside_controls(failed, confirm, self.runner.expected, confirmed)
+            if not made:
+                failed = self._source.attempt(plan, None)
+            elif repaired := self._repeat_for_repair(plan, made):
+                failed = repaired
+            else:
                 return made
-            failed = self._source.attempt(plan, None)
         raise NotJudged(UNSTEADY)
+
+    def _repeat_for_repair(self, plan: Plan, failed: Attempt) -> Attempt | None:
+        """Repeat a confirmed failure, and wait for a repair. Return that attempt if there was one, or else None."""
+        assert self._source
+        rig = self._shared.rig
+        finding = failed.trial.finding
+        if not (finding and rig.late_watch_s and failed.trial.outcome is Outcome.FAIL):
+            return None
+        if self.is_race or failed.was_watched or not self._shared.result.would_fail(finding, rig.rules.known):
+            return None
+        expected = self.runner.expected
+        repairs = self.runner.repairs
+        final_tables = {it.table for it in expected.suspected} - repairable_tables(expected.suspected)
+        tables = set(finding.tables) - final_tables - repairs.tables
+        if not tables:
+            return None
+
+        # The watch ends before the time limit, because a failure that the limit interrupts counts as not confirmed.
+        available_s = self._shared.progress.limits.left_s - rig.cluster.start_s - 2 * failed.trial.seconds
+        watch_s = max(0.0, min(rig.late_watch_s, available_s))
+        if watch_s < rig.late_watch_s:
+            finding.hint = (
+                f"{finding.hint} The time limit left only {int(watch_s)} s of late_watch_s={rig.late_watch_s:g}"
+                " to see whether the application repairs this by itself."
+            ).lstrip()
+        if not watch_s:
+            return None
+
+        self._shared.progress.show(f"watching for {watch_s:.0f} s whether {plan.name} is repaired")
+        if rig.bench.recovery.end_timers(expected.case):
+            expected.controls.good_run(expected.case.actions)
+        with repairs.examining(tables, watch_s):
+            again = attempt(self.runner, replace(plan, repeats=failed.trial))
+        return again if tables & repairs.tables else None
 
     def symptoms(self, trial: Trial) -> set[object]:
         return {*trial.finding.names} if trial.finding else set()

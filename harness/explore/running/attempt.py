@@ -59,6 +59,7 @@ class Attempt:
     assumption: why the runner has skipped or shortened the trial, which then comes again in the last round
     leftovers: if the trial is to be watched for late work, the kinds of changes that runs without faults lack
     unusual_reply: how such a trial's action answered, if runs without faults answer otherwise
+    was_watched: whether the trial was judged only after a watch for late work
     may_be_disturbed: whether late work of another trial may have landed in this one
     """
 
@@ -77,6 +78,7 @@ class Attempt:
     leftovers: frozenset[str] | None = None
     may_be_disturbed: bool = False
     unusual_reply: str | None = None
+    was_watched: bool = False
 
     @property
     def needs_another(self) -> bool:

@@ -104,6 +104,11 @@ class Limits:
         self._until_s = time.monotonic() + (time_limit_s or math.inf)
         self.last_round = SampleBudget(self._until_s)
 
+    @property
+    def left_s(self) -> float:
+        """Return the time until the limit. It is infinite if there is no limit."""
+        return self._until_s - time.monotonic()
+
     def check(self, result: Exploration) -> None:
         """Raise Stopped if no more work may begin."""
         if self._fail_fast and result.failures:

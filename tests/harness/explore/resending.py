@@ -123,6 +123,38 @@ def always_writes_late():
     return gives_up()
 
 
+def sell_seat(on_timeout):
+    """Hold two seats, sell one, and end its hold. If that last step fails, the hold is left to a timer."""
+    db.sadd("holds", "A1", "B2")
+    db.set("seat", "sold")
+    try:
+        db.srem("holds", "A1")
+    except redis.RedisError:
+        threading.Timer(DELAY_S, on_timeout).start()
+    return 200
+
+
+def ends_its_hold_late():
+    return sell_seat(lambda: db.srem("holds", "A1"))
+
+
+def keeps_its_hold():
+    return sell_seat(lambda: None)
+
+
+def frees_a_sold_seat():
+    return sell_seat(lambda: db.pipeline().srem("holds", "A1").set("seat", "free").execute())
+
+
+def refuses_and_undoes_late():
+    try:
+        db.set("booked", 1)
+    except redis.RedisError:
+        threading.Timer(DELAY_S, lambda: db.delete("booked")).start()
+        return 409
+    return 200
+
+
 def plain():
     charge()
     db.set("plain", 1)

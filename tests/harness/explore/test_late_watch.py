@@ -149,6 +149,43 @@ def test_a_202_may_do_its_work_late_but_must_do_it():
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "fault", "request_name", "table"),
+    [
+        ("ends_its_hold_late", "lose-request", "SREM", "db:holds"),
+        ("refuses_and_undoes_late", "lose-reply", "SET", "db:booked"),
+    ],
+)
+def test_a_difference_that_the_application_repairs_is_only_a_note(name, fault, request_name, table):
+    result = explored(name, fault, only=request_name, watch_s=5)
+    assert result.exit_code == 0
+    assert not result.to_review
+    assert any(f"can leave `{table}` wrong after a fault" in note for note in result.notes)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "delay_s", "table"),
+    [
+        ("keeps_its_hold", 2, "db:holds"),
+        ("ends_its_hold_late", 500, "db:holds"),
+        ("frees_a_sold_seat", 2, "db:seat"),
+    ],
+)
+def test_a_difference_that_stays_or_that_a_repair_makes_is_a_finding(name, delay_s, table):
+    result = explored(name, "lose-request", only="SREM", delay_s=delay_s, watch_s=5)
+    assert result.exit_code == 1
+    assert [finding.tables for finding in result.findings] == [[table]]
+
+
+@pytest.mark.long
+def test_a_finding_says_so_if_the_time_limit_has_shortened_the_wait_for_its_repair():
+    result = explored("keeps_its_hold", "lose-request", only="SREM", watch_s=600, time_limit_s=40)
+    assert result.exit_code == 1
+    assert "of late_watch_s=600 to see whether the application repairs this" in result.findings[0].hint
+
+
+@pytest.mark.long
 def test_a_watch_that_the_time_limit_cuts_short_is_a_gap():
     result = explored("resends gives_up", delay_s=500, watch_s=600, time_limit_s=20)
     assert verdict(result)[0] == "INCOMPLETE"
