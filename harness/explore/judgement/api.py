@@ -245,8 +245,11 @@ def _search(
         start_s = time.monotonic() - began_s
         late_watch = LateWatch(shared, sources)
         try:
-            TrialSearch(sources, result.seed, shared.progress, jobs).run()
+            search = TrialSearch(sources, result.seed, shared.progress, jobs, has_time=late_watch.leaves_time)
+            search.run()
             late_watch.run()
+            if search.has_trials_left:
+                raise shared.progress.limits.time_is_up()
         finally:
             shared.progress.limits.lift()
             _note_first_round(result, sources, start_s)

@@ -8,10 +8,12 @@ Otherwise a control shows what it also does without faults, and the suspects are
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import NamedTuple
 
 from crosswind.checkers.words import count
 from crosswind.harness.explore.judgement.actions import LeftOut, NotJudged
@@ -34,6 +36,19 @@ _NOT_REPLAYED = "its request did not end in the same way again, so it was not wa
 _LIKE_A_FINDING = "it was not watched for late work, since another fault at its exchange has a late finding"
 
 
+class _Groups(NamedTuple):
+    """The trials by their kind of watch. A trial may be in two groups, and is then watched in the earlier one.
+
+    likely:  those that most likely have a timer. Each is watched alone
+    shared:  those that share one watch
+    keepers: one for each kind of leftover rows. Each is watched alone
+    """
+
+    likely: list[WatchedTrial]
+    shared: list[WatchedTrial]
+    keepers: list[WatchedTrial]
+
+
 class LateWatch:
     """The watch of one search. `run` may be interrupted at any time; `close` then says what was left out."""
 
@@ -43,11 +58,12 @@ class LateWatch:
         self._sources = sources
         self._watch_s = shared.rig.late_watch_s
         self._done: set[WatchedTrial] = set()
+        self._with_late_finding: set[WatchedTrial] = set()
         self._alone_count = 0
         self._shared_count = 0
         self._has_control = False
-        # When the current watch began, and whether a watch has seen work that no control explains.
-        self._began_s: float | None = None
+        # Whether a watch is under way, and whether a watch has seen work that no control explains.
+        self._is_watching = False
         self._saw_late_work = False
         self._is_explaining = False
         self._problem = ""
@@ -55,6 +71,34 @@ class LateWatch:
     @property
     def _trials(self) -> list[WatchedTrial]:
         return [it for source in self._sources for it in source.watched_trials.values()]
+
+    def leaves_time(self) -> bool:
+        """Tell whether another trial may begin, or whether the rest of the time limit is needed for the watches."""
+        limits = self._shared.progress.limits
+        # Time that is too short for a single watch is better spent on trials.
+        if not 0 < self._watch_s < min(limits.max_reserve_s, limits.left_s):
+            return True
+        if limits.left_s > limits.max_reserve_s or math.isinf(limits.left_s):
+            return True
+        owes_first_round = any(source.first_round_left for source in self._sources)
+        if owes_first_round and self._shared.result.requires_first_round:
+            return True
+        return limits.left_s > self._needed_s()
+
+    def _needed_s(self) -> float:
+        """Estimate how long the watches for the trials so far take, if the application stays quiet in them."""
+        trials = self._trials
+        if not trials:
+            return 0.0
+        likely, shared, keepers = self._grouped(trials)
+        alone = {*likely, *keepers} - set(shared)
+        # A watch alone needs a restart and a run without faults before its trial.
+        preparation_s = self._rig.cluster.start_s
+        needed_s = sum(preparation_s + 2 * it.made.trial.seconds + self._watch_s for it in alone)
+        if shared:
+            needed_s += preparation_s + sum(it.made.trial.seconds for it in shared) + self._watch_s
+        # The next trial may be as slow as any before it, and may then need a replay.
+        return needed_s + 2 * max((it.seconds for it in self._shared.result.trials), default=0.0)
 
     def run(self) -> None:
         """Watch all trials that need it, and record their findings. Raises Stopped at a limit."""
@@ -83,6 +127,8 @@ class LateWatch:
             )
         for source in self._sources:
             source.close_dismissed()
+            # The search for the lines of a finding repeats its trial, and only a late finding needs a watch for that.
+            source.runner.watched_alone &= {it.point for it in self._with_late_finding if it.source is source}
 
         unwatched = [it for it in self._trials if it not in self._done]
         if not unwatched:
@@ -95,14 +141,24 @@ class LateWatch:
             reason = f"the watch has failed: {self._problem}"
         elif self._is_explaining:
             reason = "a watch saw some, but the search ended before its cause was found; give it more time"
+        elif self._is_watching:
+            reason = (
+                f"the watch was cut short before it was judged; give the search more time, or lower {setting}"
+            )
         else:
-            watched_s = min(time.monotonic() - self._began_s, self._watch_s) if self._began_s else 0
-            reason = f"the watch was cut short after {watched_s:.0f} s of {setting}"
+            reason = f"the search ended before this watch began; give it more time, or lower {setting}"
         effect = Effect.UNKNOWN if self._problem or self._is_explaining else Effect.INCOMPLETE
         result.account.leave_out(BLIND_SPOTS, subject, reason, effect)
 
     def _watch_all(self) -> None:
-        trials = [it for it in self._trials if it not in self._done]
+        likely, shared, keepers = self._grouped([it for it in self._trials if it not in self._done])
+        for trial in likely:
+            self._watch_alone(trial)
+        self._watch_together(shared)
+        for trial in keepers:
+            self._watch_alone(trial)
+
+    def _grouped(self, trials: Sequence[WatchedTrial]) -> _Groups:
         # A row that a request has left may be a timer's job, so each kind of such rows must stay for a whole watch.
         failed = self._shared.result.failures
         keepers = {
@@ -117,11 +173,7 @@ class LateWatch:
             (it for it in trials if it not in keepers.values() and it not in likely),
             key=lambda it: (not it.kills, -it.made.trial.seconds),
         )
-        for trial in likely:
-            self._watch_alone(trial)
-        self._watch_together([*shared, last] if last else shared)
-        for trial in keepers.values():
-            self._watch_alone(trial)
+        return _Groups(likely, [*shared, last] if last else shared, list(keepers.values()))
 
     def _likely_to_have_timers(self, trials: Sequence[WatchedTrial]) -> list[WatchedTrial]:
         """Return the trials with an unusual reply or a fault at a provider. Of equal ones, return the first."""
@@ -197,7 +249,7 @@ class LateWatch:
     def _wait(self, work: LateWork) -> None:
         """Make one watch, and add what it sees to `work`. A call that is safely repeated does not count."""
         self._shared.progress.doing(f"watching for late work for {self._watch_s:g} s")
-        self._began_s = self._began_s or time.monotonic()
+        self._is_watching = True
         bench = self._rig.bench
         successes = bench.recovery.successes.current()
         try:
@@ -260,7 +312,7 @@ class LateWatch:
         source = trial.source
         was_explaining = self._is_explaining
         source.runner.watched_alone.add(trial.point)
-        self._began_s = self._began_s or time.monotonic()
+        self._is_watching = True
         made = self._attempt(trial)
         if not made.trial.hit or (made.leftovers is None and not made.trial.finding):
             self._leave_out(trial, _NOT_REPLAYED)
@@ -275,6 +327,7 @@ class LateWatch:
             made = confirm(made, lambda: self._attempt(trial), source.runner.fresh, self._shared.result)
         if self._is_new(trial, made):
             self._saw_late_work = True
+            self._with_late_finding.add(trial)
             source.replace_trial(made)
         # Late work that is harmless in its own trial still explains a failure of another one.
         late_work = self._rig.routine.subtract_from(LateWork(changes=source.runner.late_changes))
@@ -307,7 +360,7 @@ class LateWatch:
 
     def _finish(self, trials: Sequence[WatchedTrial]) -> None:
         self._done.update(trials)
-        self._began_s = None
+        self._is_watching = False
 
     def _leave_out_alike(self, failed: WatchedTrial) -> None:
         for trial in failed.source.watched_trials.values():

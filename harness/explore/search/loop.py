@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.search.jobs import Jobs
@@ -18,11 +18,20 @@ class TrialSearch:
     """One search through the trials of some sources.
 
     Jobs make only first attempts. Everything else runs in this process while they are idle.
+
+    has_time: tells whether another trial may begin. If not, the search ends once the trials under way are settled
     """
 
     def __init__(
-        self, sources: Sequence[Source], seed: int, progress: Progress, jobs: Jobs | None = None
+        self,
+        sources: Sequence[Source],
+        seed: int,
+        progress: Progress,
+        jobs: Jobs | None = None,
+        *,
+        has_time: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._has_time = has_time
         self._queue = Queue(sources, seed)
         self._progress = progress
         self._jobs = jobs or Jobs([])
@@ -31,6 +40,10 @@ class TrialSearch:
         # The trials that this process has yet to finish, and the latest attempt at each.
         self._unsettled: deque[tuple[Source, Plan]] = deque()
         self._attempts: dict[Plan, Attempt] = {}
+
+    @property
+    def has_trials_left(self) -> bool:
+        return bool(self._queue)
 
     def run(self, before: float = math.inf) -> None:
         """Return when no source has a trial left before this round. Raises Stopped at a limit."""
@@ -51,7 +64,7 @@ class TrialSearch:
         # new trial begins while one is waiting, and it runs only once all jobs are idle. A new trial also needs an idle
         # job, unless no job is busy, as in a search without jobs.
         has_room = not self._unsettled and (jobs.has_room or not jobs.are_busy)
-        source = self._queue.take(before) if has_room else None
+        source = self._queue.take(before) if has_room and self._has_time() else None
         if source:
             self._begin(source)
         elif jobs.are_busy:

@@ -76,6 +76,9 @@ class Queue:
         for source in sources:
             self.put(source)
 
+    def __bool__(self) -> bool:
+        return bool(self._heap)
+
     def put(self, source: Source) -> None:
         """Add a source if it has a trial, and is not in the queue yet."""
         index = self._indices[id(source)]

@@ -20,6 +20,8 @@ _SAMPLE_SHARE = 0.2
 _REFUTED_S = 30.0
 # A last round that takes less than this is run in full. A sample would save little time, and may miss a bug.
 WHOLE_ROUND_S = 60.0
+# With a larger share, a short time limit would go to the watches after a few trials, and leave the others untried.
+_MAX_RESERVE_SHARE = 0.5
 
 
 class Stopped(KeyboardInterrupt):
@@ -109,18 +111,24 @@ class Limits:
         """Return the time until the limit. It is infinite if there is no limit."""
         return self._until_s - time.monotonic()
 
+    @property
+    def max_reserve_s(self) -> float:
+        """Return how much of the time limit may be kept for work after the trials."""
+        return _MAX_RESERVE_SHARE * (self._time_limit_s or math.inf)
+
     def check(self, result: Exploration) -> None:
         """Raise Stopped if no more work may begin."""
         if self._fail_fast and result.failures:
             raise Stopped(AT_FAILURE)
         if time.monotonic() >= self._until_s:
-            raise self._time_is_up()
+            raise self.time_is_up()
 
     def lift(self) -> None:
         """Interrupt nothing any more, since the search is over."""
         self._until_s = -math.inf
 
-    def _time_is_up(self) -> Stopped:
+    def time_is_up(self) -> Stopped:
+        """Lift the limit, and return the error that ends the search."""
         self.lift()
         return Stopped(f"time_limit_s={self._time_limit_s:g} was used up")
 
@@ -135,7 +143,7 @@ class Limits:
         def interrupt(*_: object) -> None:
             # `lift` sets the limit to -inf once the search is over.
             if is_running and self._until_s > -math.inf:
-                raise self._time_is_up()
+                raise self.time_is_up()
 
         previous_handler = signal.signal(signal.SIGUSR1, interrupt)
         remaining_s = min(self._until_s + self.grace_s - time.monotonic(), threading.TIMEOUT_MAX)

@@ -10,7 +10,9 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.judgement import late_watch
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.judgement.source import CaseSource
 from crosswind.harness.explore.judgement.successes import LATE_WATCH_VARIABLE, late_watch_s
+from crosswind.harness.explore.search.stopping import Limits
 from crosswind.reports.exploration.judgement import verdict
 from crosswind.system.servers.smtp import Smtp
 from tests.harness.explore.test_judgement import ENV, names_of, posting
@@ -190,6 +192,25 @@ def test_a_watch_that_the_time_limit_cuts_short_is_a_gap():
     result = explored("resends gives_up", delay_s=500, watch_s=600, time_limit_s=20)
     assert verdict(result)[0] == "INCOMPLETE"
     assert any("the watch was cut short" in it for it in result.gaps)
+
+
+@pytest.mark.long
+def test_a_time_limit_keeps_time_for_the_watch(monkeypatch):
+    left_s = [1000.0]
+    learn = CaseSource.learn
+
+    def learn_and_use_up_the_time(source, plan, made):
+        learn(source, plan, made)
+        if source.watched_trials:
+            left_s[0] = 3.6
+
+    monkeypatch.setattr(Limits, "left_s", property(lambda _: left_s[0]))
+    monkeypatch.setattr(CaseSource, "learn", learn_and_use_up_the_time)
+    result = explored("resends_with_key plain", time_limit_s=1000)
+    assert "watched for late work for 3.5 s (late_watch_s) after 1 trial, each alone" in result.notes
+    assert result.stopped == "time_limit_s=1000 was used up"
+    assert [case.name for case in result.cases] == ["resends_with_key"]
+    assert verdict(result)[0] == "INCOMPLETE"
 
 
 @pytest.mark.parametrize("text", ["soon", "-1", "nan", "inf"])
