@@ -184,7 +184,9 @@ class Connections:
         # A socket whose file is older than this warden therefore never counts as the exploration's own.
         if (may_be_own and self._are_own(listeners)) or OF_THE_MACHINE.match(name):
             return None
-        if role_address:
+        # A server that was killed calls its old socket file, and refuses to start if that call is answered.
+        is_own_stale_file = may_be_own and not listeners
+        if role_address and not is_own_stale_file:
             return call.connect_to(role_address, socket.AF_UNIX)
         is_allowed = policy.is_recorded or name in policy.may_reach
         # Note the call only if it could have reached a server: one is listening, or an older file may hide one.

@@ -1,4 +1,4 @@
-"""A store's own socket file, which stays behind when the store is killed."""
+"""A server's own socket file, which stays behind when the server is killed."""
 
 import errno
 import os
@@ -25,13 +25,25 @@ with socket.socket(socket.AF_UNIX) as server:
     server.bind("mysql.sock")
 sys.exit(socket.socket(socket.AF_UNIX).connect_ex("mysql.sock"))
 """
+# Calls a usual socket that does not exist, as a client with default settings does.
+CALL_MISSING_SOCKET = """
+import socket, sys
+sys.exit(socket.socket(socket.AF_UNIX).connect_ex("mysql.sock"))
+"""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("role", "expected"), [("db", errno.ECONNREFUSED), ("archive", errno.ECONNREFUSED), ("api", 0)]
+    ("role", "program", "expected"),
+    [
+        ("db", CALL_STALE_SOCKET, errno.ECONNREFUSED),
+        ("archive", CALL_STALE_SOCKET, errno.ECONNREFUSED),
+        ("api", CALL_STALE_SOCKET, errno.ECONNREFUSED),
+        ("api", CALL_MISSING_SOCKET, 0),
+    ],
+    ids=["store", "second store", "service", "client"],
 )
-def test_a_stale_socket_leads_a_service_to_the_store_but_refuses_a_store(role, expected, tmp_path):
+def test_a_stale_socket_is_refused_but_a_missing_one_leads_to_the_store(role, program, expected, tmp_path):
     project = tmp_path / "project"
     project.mkdir()
     (project / "app.toml").write_text(APP)
@@ -42,7 +54,7 @@ def test_a_stale_socket_leads_a_service_to_the_store_but_refuses_a_store(role, e
         policy = confinement.policy(role, {"db": address, "archive": address})
         sandbox = confinement.sandbox(tmp_path / "cluster")
         folder = sandbox.view.path(project) if policy.has_view else tmp_path
-        command = [sys.executable, "-c", CALL_STALE_SOCKET]
+        command = [sys.executable, "-c", program]
         code = sandbox.run(command, policy, os.environ.copy(), folder, [0, 1, 2], 120)
 
         assert code == expected
