@@ -32,6 +32,8 @@ from crosswind.reports.exploration.result import BLIND_SPOTS
 
 # An earlier replay may have left a dead connection in a pool, on which the next request fails.
 _REPLAY_TRIES = 3
+# A control of this length explains the usual polls, and then saves one that is as long as the whole shared watch.
+_SHORT_CONTROL_S = 2.5
 _NOT_REPLAYED = "its request did not end in the same way again, so it was not watched for late work"
 _LIKE_A_FINDING = "it was not watched for late work, since another fault at its exchange has a late finding"
 
@@ -96,7 +98,8 @@ class LateWatch:
         preparation_s = self._rig.cluster.start_s
         needed_s = sum(preparation_s + 2 * it.made.trial.seconds + self._watch_s for it in alone)
         if shared:
-            needed_s += preparation_s + sum(it.made.trial.seconds for it in shared) + self._watch_s
+            needed_s += sum(it.made.trial.seconds for it in shared) + self._watch_s
+            needed_s += preparation_s + _SHORT_CONTROL_S
         # The next trial may be as slow as any before it, and may then need a replay.
         return needed_s + 2 * max((it.seconds for it in self._shared.result.trials), default=0.0)
 
@@ -201,7 +204,11 @@ class LateWatch:
             self._wait(work)
         if self._rig.routine.subtract_from(work):
             self._is_explaining = True
-            self._run_control(time.monotonic() - started_s)
+            watched_s = time.monotonic() - started_s
+            if not self._has_control:
+                self._learn_routine(_SHORT_CONTROL_S)
+            if self._rig.routine.subtract_from(work):
+                self._run_control(watched_s)
         if work := self._rig.routine.subtract_from(work):
             self._saw_late_work = True
             self._find_cause(trials, work)
@@ -273,8 +280,11 @@ class LateWatch:
 
     def _run_control(self, seconds: float) -> None:
         """Learn the late work of fresh programs that meet no fault, once for a search."""
-        if self._has_control:
-            return
+        if not self._has_control:
+            self._learn_routine(seconds)
+            self._has_control = True
+
+    def _learn_routine(self, seconds: float) -> None:
         self._shared.progress.doing(f"watching for {seconds:.0f} s what happens without faults")
         self._restart(self._trials[0].source)
         for source in dict.fromkeys(it.source for it in self._trials):
@@ -282,7 +292,6 @@ class LateWatch:
             expected.controls.good_run(expected.case.actions)
         work = watch(self._rig.bench, seconds)
         self._rig.routine.learn(work)
-        self._has_control = True
         for table in sorted({it.table for it in work.changes if not self._is_ignored(it)}):
             self._shared.result.note(
                 f"late changes of `{table}` that also come without faults are not judged"
