@@ -59,6 +59,10 @@ from crosswind.system.description import Description
 # How long after the time limit a trial may take to end, and a finding to be confirmed.
 _GRACE_S = 3.0
 _REMEDY = 'add a store or a "stub" to the roles, and give the caller its address'
+_FIRST_ROUND = (
+    "the first round has only the likeliest races, and one fault at each write;"
+    " faults at reads come in a later round, so this search may have tried none"
+)
 Recorder = Callable[[App, Stores, Account], Sequence[Case]]
 
 
@@ -282,6 +286,8 @@ def _sources(shared: Shared, cases: Sequence[Case]) -> list[CaseSource]:
 def _note_first_round(result: Judgement, sources: Sequence[CaseSource], start_s: float) -> None:
     """Note whether the first round is done, and how long it takes. Cases that had no turn count as average ones."""
     result.first_round_done = not any(it.first_round_left for it in sources)
+    if result.first_round_done and any(not it.is_race and not it.is_closed for it in sources):
+        result.note(_FIRST_ROUND)
     begun = {it: it.needed_s for it in sources if it.needed_s}
     if begun and (result.first_round_done or any(it.first_round_left and not it.is_closed for it in sources)):
         usual_s = statistics.fmean(begun.values())

@@ -27,11 +27,13 @@ def _in_a_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def explored(names, faults="lose-reply", *, delay_s=2, watch_s=3.5, ignore=(), only="bank", **options):
+def explored(
+    names, faults="lose-reply", *, delay_s=2, watch_s=3.5, ignore=(), only="bank", polls=False, **options
+):
     env = ENV | {
         "MAIL": "{mail}",
         "DELAY_S": str(delay_s),
-        "TAKES_JOBS": "yes" if "leaves_a_job" in names else "",
+        "TAKES_JOBS": "yes" if polls or "leaves_a_job" in names else "",
     }
     roles = {
         "db": crosswind.Redis(),
@@ -107,6 +109,21 @@ def test_usual_replies_share_one_watch_and_the_pass_says_so(monkeypatch, capsys)
         "watched for late work for 3.5 s (late_watch_s) after 2 trials in a shared watch"
         in capsys.readouterr().out
     )
+
+
+@pytest.mark.long
+def test_a_poll_needs_no_control_as_long_as_the_watch(monkeypatch):
+    watches = []
+    watch = late_watch.watch
+
+    def counted(bench, seconds):
+        watches.append(seconds)
+        return watch(bench, seconds)
+
+    monkeypatch.setattr(late_watch, "watch", counted)
+    result = explored("shrugs", only="GET", polls=True)
+    assert result.exit_code == 0
+    assert max(watches) == 3.5
 
 
 @pytest.mark.long
@@ -211,6 +228,16 @@ def test_a_time_limit_keeps_time_for_the_watch(monkeypatch):
     assert result.stopped == "time_limit_s=1000 was used up"
     assert [case.name for case in result.cases] == ["resends_with_key"]
     assert verdict(result)[0] == "INCOMPLETE"
+
+
+@pytest.mark.long
+def test_a_finished_first_round_says_that_it_has_no_faults_at_reads(monkeypatch):
+    monkeypatch.setattr(late_watch.LateWatch, "leaves_time", lambda watch: not watch._shared.result.trials)
+    result = explored("shrugs", only="db", watch_s=0, time_limit_s=1000)
+    assert [trial.point.request for trial in result.trials] == ["SET"]
+    assert result.first_round_done
+    assert any("faults at reads come in a later round" in note for note in result.notes)
+    assert any("GET" in gap for gap in result.gaps)
 
 
 @pytest.mark.parametrize("text", ["soon", "-1", "nan", "inf"])
