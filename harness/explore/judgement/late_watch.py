@@ -149,7 +149,7 @@ class LateWatch:
                 f"the watch was cut short before it was judged; give the search more time, or lower {setting}"
             )
         else:
-            reason = f"the search ended before this watch began; give it more time, or lower {setting}"
+            reason = f"the watch was cut short before it began; give the search more time, or lower {setting}"
         effect = Effect.UNKNOWN if self._problem or self._is_explaining else Effect.INCOMPLETE
         result.account.leave_out(BLIND_SPOTS, subject, reason, effect)
 
