@@ -10,6 +10,9 @@ from typing import NamedTuple
 from crosswind.checkers.history import History
 from crosswind.checkers.jobs.records import ENDED, RUNNING, Attempt, Job
 
+# How far the clock of the system's attempts may differ from the run's.
+CLOCK_TOLERANCE_NS = 100_000_000
+
 
 class Period(NamedTuple):
     """A time in which a fault was active. nodes: those that it hit, if they are known"""
@@ -67,7 +70,7 @@ def last_heal_ns(history: History) -> float:
 
 
 def exposure_of(jobs: Sequence[Job], faults: Sequence[Period]) -> Exposure:
-    by_attempts = any(attempt["started_ns"] is not None for job in jobs for attempt in job.attempts or ())
+    by_attempts = any(executions(job, faults) for job in jobs)
     meeting_faults = set()
     hitting_faults = set()
     met_jobs = {}
@@ -93,13 +96,26 @@ def executions(job: Job, faults: Sequence[Period]) -> list[Execution]:
     found = []
     for attempt in job.attempts or ():
         started_ns = attempt["started_ns"]
-        if started_ns is None:
+        if started_ns is None or is_mistimed(job, attempt):
             continue
         ended_ns = attempt["ended_ns"]
         if ended_ns is None:
             ended_ns = _interrupted_ns(job, attempt, started_ns, faults)
         found.append(Execution(attempt, started_ns, ended_ns))
     return sorted(found, key=lambda execution: execution.from_ns)
+
+
+def is_mistimed(job: Job, attempt: Attempt) -> bool:
+    """Return whether an attempt began before its job was submitted, or after clients had seen the job end.
+
+    Its times are then from a wrong clock, or the attempt was needless. Either way it proves nothing about a fault.
+    """
+    started_ns = attempt["started_ns"]
+    if started_ns is None:
+        return False
+    submitted_ns = min((call.invoke.time_ns for call in job.submissions), default=-math.inf)
+    over_ns = min((read.done.time_ns for read in job.seen_as(*ENDED)), default=math.inf)
+    return not submitted_ns - CLOCK_TOLERANCE_NS <= started_ns <= over_ns + CLOCK_TOLERANCE_NS
 
 
 def _interrupted_ns(job: Job, attempt: Attempt, started_ns: int, faults: Sequence[Period]) -> int:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from crosswind.checkers.history import History
-from crosswind.checkers.jobs.exposure import Exposure, exposure_of, fault_periods, last_heal_ns
+from crosswind.checkers.jobs.exposure import Exposure, exposure_of, fault_periods, is_mistimed, last_heal_ns
 from crosswind.checkers.jobs.records import ENDED, FAILED, STATES, SUCCEEDED, Job, jobs_of
 from crosswind.checkers.jobs.rules import violations
 from crosswind.checkers.verdict import Verdict, conclude
@@ -130,5 +130,11 @@ def _warnings(submitted: Sequence[Job], exposure: Exposure) -> Iterator[str]:
     given_up = [job for job in submitted if job.end not in (None, SUCCEEDED) and not job.is_meant_to_fail]
     if given_up:
         yield f"the system gave up {count(len(given_up), 'job')} that could have succeeded, such as {given_up[0].name}"
+    mistimed_count = sum(is_mistimed(job, attempt) for job in submitted for attempt in job.attempts or ())
+    if mistimed_count:
+        yield (
+            f"left out {count(mistimed_count, 'attempt')} that began before the job's submission or after its end;"
+            " unless a fault has changed a clock, check that the times are from time.time()"
+        )
     if exposure.jobs and not any(job.end == SUCCEEDED for job in exposure.jobs):
         yield "no job that met a fault succeeded, so the run does not show that a retry counts each record once"
