@@ -71,6 +71,10 @@ class Carrier:
         await self._client(client_id).close()
         del self._clients[client_id]
 
+    async def load_store_client(self) -> None:
+        """Load boto3. That blocks this process for seconds, so it must happen before the load begins."""
+        _bucket()
+
     async def open_jobs(self, client_id: str, addresses: dict[str, str], cluster_id: str) -> None:
         """Open a client of the workload `jobs`."""
         client = JobClient(addresses, cluster_id=cluster_id, tls=self._tls, timeout_s=TIMEOUT_S)

@@ -160,6 +160,9 @@ class DockerCluster(Observed, HasDisks):
             await deployment.containers.start([*self.services, *self.nodes, compose.CLIENTS])
             await self._until_serving([*self.nodes, compose.STORE])
             await deployment.containers.start(self.workers)
+            if self.runs_jobs:
+                for pipe in deployment.carriers.values():
+                    await pipe.ask("load_store_client", timeout_s=START_TIMEOUT_S)
             if self._disks:
                 # The directories of the logs must be durable before the faults begin.
                 await self._disks.sync()
