@@ -39,7 +39,7 @@ from crosswind.workloads import WORKLOADS
 from crosswind.workloads.workload import Workload
 
 # What `pytest -m nemesis` runs besides every default workload under every default nemesis.
-DEFAULT_EXTRAS = (("append", ("workers",)),)
+DEFAULT_EXTRAS = (("append", ("workers",)), ("jobs", ("kill", "kill:worker")))
 LEADER_DEADLINE_S = 15.0
 WORKERS_DEADLINE_S = 20.0
 FINAL_READS_DEADLINE_S = 20.0

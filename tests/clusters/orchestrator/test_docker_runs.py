@@ -80,6 +80,14 @@ def test_a_stopped_leader_is_replaced_and_stopped_workers_are_seen_to_go_and_com
     assert verdicts["workers"]["evidence"]["slowest_offline_s"] <= 20
 
 
+@pytest.mark.long
+def test_jobs_outlive_killed_leaders_and_workers(project: Project) -> None:
+    code, text = project.run("--workload=jobs", "--nemesis=kill,kill:worker", "--seed=1")
+    assert code == 0, text
+    verdicts = assert_proven(project, "kill:worker", "jobs")
+    assert verdicts["jobs"]["evidence"]["running_known_from"] == "attempts"
+
+
 def test_a_planted_bug_is_caught(project: Project) -> None:
     """Acknowledged before it was synced, and then lost with the power."""
     for seed in (1, 2, 3):

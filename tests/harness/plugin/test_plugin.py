@@ -65,6 +65,7 @@ def test_the_default_matrix(pytest_says: CommandLine) -> None:
         *(f"append-{nemesis}-local-s7" for nemesis in ("partition", "pause", "kill", "latency")),
         *(f"register-{nemesis}-local-s7" for nemesis in ("partition", "pause", "kill", "latency")),
         "append-workers-local-s7",
+        "jobs-kill+kill:worker-local-s7",
     ]
 
 
