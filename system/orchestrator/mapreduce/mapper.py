@@ -17,7 +17,7 @@ from crosswind.system.orchestrator.mapreduce.runs import Record, RunFile, Span, 
 
 # The pairs in memory are combined or written out when they take about this much. More memory means fewer runs and
 # fewer calls of `combine`. benchmarks/jobs.py measures both the time and a worker's peak memory.
-BUFFER_BYTES = 64 * 1024 * 1024
+BUFFER_BYTES = 48 * 1024 * 1024
 # What Python needs for a key besides its text: the string's header, an entry of the dict, and a list.
 KEY_OVERHEAD_BYTES = 200
 # The most pairs that are taken between two estimates of the memory.

@@ -55,6 +55,8 @@ class Executor:
         self._leader = leader
         self._children = children
         self._accepts_code = accepts_code
+        # A call that replaces a failed connection would cancel another call that still uses it.
+        self._one_call_at_a_time = asyncio.Lock()
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -110,28 +112,28 @@ class Executor:
         else:
             outcome = await self._children.run(assignment)
         if isinstance(outcome, pb.Result):
-            return await _until_answered(lambda: self._leader.finish(assignment.attempt, outcome))
+            return await self._until_answered(lambda: self._leader.finish(assignment.attempt, outcome))
         log.warning("Attempt failed: %s", outcome.message, extra=_log_fields(assignment))
-        return await _until_answered(lambda: self._leader.fail(assignment.attempt, outcome))
+        return await self._until_answered(lambda: self._leader.fail(assignment.attempt, outcome))
 
     async def _renew_lease(self, assignment: pb.Assignment) -> pb.AttemptState:
         """Tell the leader that the attempt is alive, until it answers with another state. Return that state."""
         while True:
             await asyncio.sleep(assignment.report_interval_s)
-            state = await _until_answered(lambda: self._leader.report_progress(assignment.attempt))
+            state = await self._until_answered(lambda: self._leader.report_progress(assignment.attempt))
             if state != pb.ATTEMPT_RUNNING:
                 return state
 
-
-async def _until_answered(call: Callable[[], Awaitable[pb.AttemptState]]) -> pb.AttemptState:
-    """Repeat a call until a leader answers. An attempt outlasts any time without one, since leases then stand still."""
-    while True:
-        try:
-            return await call()
-        except Rejected:
-            raise
-        except (Refused, Unresolved):
-            await asyncio.sleep(RETRY_S)
+    async def _until_answered(self, call: Callable[[], Awaitable[pb.AttemptState]]) -> pb.AttemptState:
+        """Repeat a call until a leader answers. No lease runs out without a leader, so the attempt can wait."""
+        while True:
+            try:
+                async with self._one_call_at_a_time:
+                    return await call()
+            except Rejected:
+                raise
+            except (Refused, Unresolved):
+                await asyncio.sleep(RETRY_S)
 
 
 def _log_fields(assignment: pb.Assignment) -> dict[str, object]:
