@@ -16,7 +16,7 @@ import json
 import os
 import random
 import shutil
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import asdict
 from pathlib import Path
 
@@ -43,9 +43,15 @@ _GITIGNORE = "# The data and the keys of `crosswind cluster up`.\n*\n"
 class UsersCluster(LocalCluster):
     """A local cluster whose processes a user may also pause or end with `kill`, as with `docker stop`."""
 
-    def __init__(self, directory: Path) -> None:
-        variables = {"TLS_DIR": str(directory / _CERTIFICATES), "EVENT_LOG": "recent"}
-        super().__init__(random.randrange(2**31), data_dir=directory / _NODES, store=True, env=variables)
+    def __init__(self, directory: Path, cross_cloud_ms: float, env: Mapping[str, str]) -> None:
+        variables = {"TLS_DIR": str(directory / _CERTIFICATES), "EVENT_LOG": "recent", **env}
+        super().__init__(
+            random.randrange(2**31),
+            data_dir=directory / _NODES,
+            store=True,
+            cross_cloud_ms=cross_cloud_ms,
+            env=variables,
+        )
         # A node opens only the log of its own cluster, so the id must not depend on the seed.
         self.cluster_id = CLUSTER_ID
         self._pids: dict[str, int] = {}
@@ -93,10 +99,16 @@ def find(directory: Path) -> Location | None:
 
 
 @contextlib.asynccontextmanager
-async def running(directory: Path, *, reset: bool = False) -> AsyncIterator[LocalCluster]:
+async def running(
+    directory: Path,
+    *,
+    reset: bool = False,
+    cross_cloud_ms: float = 25.0,
+    env: Mapping[str, str] | None = None,
+) -> AsyncIterator[LocalCluster]:
     """Run three nodes, four workers and the object store during the block. Raises ClusterError.
 
-    reset: whether to remove the data of earlier starts first
+    reset: whether to remove the data of earlier starts first. For the other arguments, see LocalCluster
     """
     with _locked(directory):
         (directory / _ADDRESSES).unlink(missing_ok=True)  # A killed cluster leaves this file behind.
@@ -109,7 +121,7 @@ async def running(directory: Path, *, reset: bool = False) -> AsyncIterator[Loca
             raise ClusterError(str(error)) from None
         (directory / _CERTIFICATES / "client" / "tls.key").chmod(0o600)
 
-        cluster = UsersCluster(directory)
+        cluster = UsersCluster(directory, cross_cloud_ms, env or {})
         await cluster.start()
         try:
             async with fault_server.serving(fault_server.socket_path(directory), Faults(cluster).carry_out):

@@ -103,3 +103,10 @@ def test_an_output_that_was_changed_is_refused(content):
     job.bucket.contents[largest.key] = content
     with pytest.raises(StoreError, match="changed"):
         list(output.read_records(job.bucket, job.record.output))
+
+
+def test_the_manifest_alone_leads_to_the_output():
+    job = Job()
+    assert output.published_parts(job.bucket, "job") is None
+    job.complete()
+    assert dict(output.read_records(job.bucket, output.published_parts(job.bucket, "job"))) == COUNTS

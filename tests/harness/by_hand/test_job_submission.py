@@ -1,0 +1,74 @@
+"""From a program and inputs to a job's spec."""
+
+import os
+
+import pytest
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.harness.by_hand.jobs.submission import Submission
+from crosswind.system.orchestrator.jobs import limits
+from crosswind.system.orchestrator.mapreduce import uploads
+from tests.mapreduce.support import MemoryBucket
+
+
+@pytest.fixture
+def bucket(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("books/a.txt", "books/deep/b.txt", "books/.git/config", "other/books/a.txt"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text("one two\n")
+    (tmp_path / "books" / "empty.txt").touch()
+    (tmp_path / "nothing").mkdir()
+    (tmp_path / "broken.py").write_text("\ndef map(:\n")
+    os.mkfifo(tmp_path / "pipe")
+    bucket = MemoryBucket({"logs/1": b"x\n", "logs/2": b"y\n", "logs-old/1": b"z\n"})
+    bucket.name = "data"
+    return bucket
+
+
+def spec_of(bucket, program, *inputs, reducers=None, split_bytes=None):
+    submission = Submission(bucket, program, inputs, reducers=reducers, split_bytes=split_bytes, arguments={})
+    return submission.upload(lambda done_bytes, total_bytes: None)
+
+
+@pytest.mark.parametrize(
+    ("inputs", "names"),
+    [
+        (["books/"], ["books/a.txt", "books/deep/b.txt"]),
+        (["books", "./books/"], ["books/a.txt", "books/deep/b.txt"]),
+        (["books/a.txt", "s3://data/logs/2"], ["a.txt", "logs/2"]),
+        (["s3://data/logs", "s3://data/logs/1"], ["logs/1", "logs/2"]),
+        (["books/empty.txt"], []),
+    ],
+)
+def test_each_input_is_read_once(bucket, inputs, names):
+    spec = spec_of(bucket, "wordcount", *inputs)
+    assert [uploads.input_name(spec.id, split.key) for split in spec.splits] == names
+
+
+def test_splits_cover_a_file_without_gaps(bucket):
+    spec = spec_of(bucket, "wordcount", "books/a.txt", split_bytes=3)
+    assert [(split.start, split.end) for split in spec.splits] == [(0, 2), (2, 5), (5, 8)]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (["missing.py", "books"], "there is no program missing.py"),
+        (["broken.py", "books"], "broken.py, line 2"),
+        (["wordcount"], "needs an input"),
+        (["wordcount", "missing"], "there is no input missing"),
+        (["wordcount", ""], "there is no input"),
+        (["wordcount", "nothing"], "has no files"),
+        (["wordcount", "pipe"], "not a regular file"),
+        (["wordcount", "books", "other/books"], "both be called books/a.txt"),
+        (["wordcount", "s3://else/logs"], "outside the cluster's bucket"),
+        (["wordcount", "s3://data/log"], "no object at"),
+        (["wordcount", "books", "other"], "3 splits; expected at most 2"),
+    ],
+)
+def test_bad_input_is_refused_before_any_upload(bucket, monkeypatch, arguments, expected):
+    monkeypatch.setattr(limits, "MAX_SPLITS", 2)
+    with pytest.raises(ClusterError, match=expected):
+        spec_of(bucket, *arguments)
+    assert bucket.objects("uploads/") == []
