@@ -6,7 +6,7 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all coverage lint docs proto wheel engine build clean clean-docker \
+.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-jobs bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all coverage lint docs proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
 help: ## show this
@@ -63,6 +63,9 @@ bench-shrink: setup ## measure how small failing schedules get
 
 bench-failover: setup ## measure failover in the simulator beside the local cluster's (some minutes)
 	$(BIN)/python -m benchmarks.failover $(BENCH)
+
+bench-jobs: setup ## measure MapReduce jobs beside Dask, at 2 GB, under faults and at several distances (some minutes)
+	$(BIN)/python -m benchmarks.jobs $(BENCH)
 
 bench-long-life: setup ## measure how a node starts after 25 million writes (half an hour)
 	$(BIN)/python -m benchmarks.long_life $(BENCH)
