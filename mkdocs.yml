@@ -57,6 +57,7 @@ nav:
       - docs/jobs-workload.md
       - docs/your-history.md
       - docs/cluster.md
+      - docs/cluster-jobs.md
   - How-to:
       - docs/ci.md
       - docs/hunt.md
@@ -113,6 +114,7 @@ nav:
           - docs/orchestrator.md
           - docs/cluster-reference.md
           - docs/scheduler.md
+          - docs/writing-jobs.md
           - docs/simulator.md
           - docs/containers.md
           - docs/requirements.md
