@@ -10,14 +10,15 @@ import asyncio
 import os
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from crosswind._bugs import child_command
-from crosswind.clusters.container.engine import Engine
+from crosswind.clusters.container.engine import Condition, Engine
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import slots
+from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.supervisor_client import python_env
 from crosswind.clusters.orchestrator import compose, sites
 from crosswind.clusters.orchestrator.deployment import Deployment
@@ -37,6 +38,35 @@ FIRST_REQUEST_WITHIN_S = 60.0
 _STATES = {"running": "running", "frozen": "paused"}
 
 
+class _OptionalFirewall(Firewall):
+    """A firewall that only partitions need. Some engines refuse the privileges for it, and other faults work there.
+
+    refusals: {container: why its rules cannot be changed}
+    """
+
+    def __init__(self, engine: Engine, homes: Mapping[str, str], container: Callable[[str], str]) -> None:
+        super().__init__(engine, homes, container)
+        self.refusals: dict[str, str] = {}
+
+    async def prepare(self, site: str, condition: Condition) -> None:
+        self.refusals.pop(site, None)
+        try:
+            await super().prepare(site, condition)
+        except ClusterError as error:
+            self.gone(site)
+            # The error quotes a command of many lines, and ends with the reason.
+            self.refusals[site] = str(error).splitlines()[-1].removeprefix("` ")
+
+    async def cut(self, links: Sequence[Pair]) -> None:
+        if self.refusals:
+            reason = next(iter(self.refusals.values()))
+            raise ClusterError(
+                f"a partition needs iptables, which {reason}; run this as root on the engine's machine,"
+                " or use `crosswind cluster up`"
+            )
+        await super().cut(links)
+
+
 class _ExistingDeployment(Deployment):
     """A deployment whose names and addresses come from its containers, since a user may have changed both."""
 
@@ -46,7 +76,7 @@ class _ExistingDeployment(Deployment):
         # SITES has the form "cp-aws-1=10.10.0.11,…".
         site_items = containers[compose.GATEWAY].variables["SITES"].split(",")
         homes = dict(item.split("=") for item in site_items)
-        self.firewall = Firewall(self.engine, homes, self.container)
+        self.firewall: _OptionalFirewall = _OptionalFirewall(self.engine, homes, self.container)
 
     def container(self, site: str) -> str:
         return self._names[site]
@@ -93,6 +123,10 @@ class ExistingContainers(DockerCluster):
             name: _STATES.get(condition.state, "down")
             for name, condition in zip(PROCESSES, conditions, strict=True)
         }
+
+    def unchecked_containers(self) -> list[str]:
+        """Return the containers whose rules for partitions can be neither read nor changed."""
+        return list(self._deployment.firewall.refusals)
 
     async def gateway_id(self) -> str | None:
         """Return the id of the gateway's container, or None if it was removed."""
@@ -145,7 +179,12 @@ async def keep_faults() -> None:
         first_request_timer.cancel()
         try:
             await cluster.prepare()
-            return await faults.carry_out(request)
+            reply = await faults.carry_out(request)
+            if request.kind == "heal" and (unchecked := cluster.unchecked_containers()):
+                reply.lines.append(
+                    f"not checked for partitions, since iptables fails there: {', '.join(unchecked)}"
+                )
+            return reply
         finally:
             if not faults.are_active:
                 finished.set()

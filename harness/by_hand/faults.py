@@ -119,8 +119,13 @@ class Faults:
         async def undo() -> Evidence:
             return ended(evidence_from(await self._cluster.mend(links)), {}, [], "the links work again")
 
+        try:
+            facts = await self._cluster.cut(links, "packets")
+        except ClusterError:
+            await self._cluster.mend(links)  # Some of the links may have been cut.
+            raise
         self._active.append(_Active("partition", links, undo))
-        return evidence_from(await self._cluster.cut(links, "packets"))
+        return evidence_from(facts)
 
     async def _latency(self, clouds: Sequence[str], round_trip_ms: float) -> Evidence:
         """Add half of `round_trip_ms` to each direction between two clouds."""
