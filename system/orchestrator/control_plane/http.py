@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -23,18 +24,31 @@ PAGE = Path(__file__).with_name("page.html")
 
 
 class HttpServer:
-    """A node's HTTP server."""
+    """A node's HTTP server.
 
-    def __init__(self, driver: Driver, registry: Registry, metrics: Metrics, config: Config) -> None:
+    peers:  {node: its gRPC address}, for the answer of a follower
+    config: the node's settings. Without them no URL of a node is known, so / and /status are not served
+    """
+
+    def __init__(
+        self,
+        driver: Driver,
+        registry: Registry,
+        metrics: Metrics,
+        peers: Mapping[str, str],
+        config: Config | None = None,
+    ) -> None:
         self._driver = driver
         self._registry = registry
         self._metrics = metrics
+        self._peers = peers
         self._config = config
         self._page = PAGE.read_text(encoding="utf-8")
         application = web.Application()
         application.on_response_prepare.append(self._share_with_pages_of_peers)
-        application.router.add_get("/", self._show_page)
-        application.router.add_get("/status", self._status)
+        if config is not None:
+            application.router.add_get("/", self._show_page)
+            application.router.add_get("/status", self._status)
         application.router.add_get("/health", self._health)
         application.router.add_get("/cluster-state", self._cluster_state)
         application.router.add_get("/jobs", self._jobs)
@@ -50,10 +64,13 @@ class HttpServer:
     async def close(self) -> None:
         await self._runner.cleanup()
 
+    def _urls_for(self, request: web.Request) -> dict[str, str]:
+        return {} if self._config is None else node_urls(self._config, request.host)
+
     async def _share_with_pages_of_peers(self, request: web.Request, response: web.StreamResponse) -> None:
         """Let the page of another node read the response in a browser. No other site may do so."""
         origin = request.headers.get("Origin")
-        if origin is not None and is_page_of_a_node(origin, node_urls(self._config, request.host)):
+        if origin is not None and is_page_of_a_node(origin, self._urls_for(request)):
             response.headers["Access-Control-Allow-Origin"] = origin
 
     async def _show_page(self, _request: web.Request) -> web.Response:
@@ -62,6 +79,7 @@ class HttpServer:
     async def _status(self, request: web.Request) -> web.Response:
         """Answer with this node's own view, and with the URL of each node, or null where that is not known."""
         config = self._config
+        assert config is not None
         status = self._driver.replica.status()
         urls = node_urls(config, request.host)
         # The order of the settings is the same on every node, and the page keeps it.
@@ -103,10 +121,10 @@ class HttpServer:
 
     def _redirect(self, request: web.Request, leader: str | None) -> web.Response:
         """Return the answer of a node that does not lead. Its `url` is that of the same route at the leader."""
-        leader_url = node_urls(self._config, request.host).get(leader or "")
+        leader_url = self._urls_for(request).get(leader or "")
         redirect = {
             "leader": leader,
-            "address": self._config.peers.get(leader or ""),
+            "address": self._peers.get(leader or ""),
             "url": f"{leader_url}{request.path}" if leader_url else None,
         }
         return web.json_response(redirect, status=421 if leader else 503)

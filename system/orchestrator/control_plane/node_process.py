@@ -112,7 +112,7 @@ class NodeProcess:
         self._driver.attach(self._replica)
         self._metrics.watch(self._replica)
         registry = ReplicatedRegistry(self._replica, config.worker_offline_after_s, wall_s=time.time)
-        self._http = HttpServer(self._driver, registry, self._metrics, config)
+        self._http = HttpServer(self._driver, registry, self._metrics, config.peers, config)
         requests = JobRequests(
             config.cluster_id, config.node_id, events.boot, config.peers, self._replica, registry, config.jobs
         )

@@ -169,7 +169,8 @@ def test_the_help_groups_all_commands(capsys):
         for title, rows in re.findall(r"^(\w.*):\n((?:  .*\n)+)", said, re.M)
     }
     assert [names for title, names in groups.items() if "orchestrator" in title] == [
-        ["sweep", "replay", "mutants"]
+        ["cluster"],
+        ["sweep", "replay", "mutants"],
     ]
     assert all(f"\n  {command.name} " in said for command in COMMANDS)
 
