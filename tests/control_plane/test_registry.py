@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
 
+from crosswind.checkers.raft.state import State
 from crosswind.system.orchestrator.control_plane.registry import Registry
+from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
+from crosswind.system.orchestrator.raft.log import EntryKind, LogEntry
 
 
 class Bench:
@@ -58,3 +62,15 @@ def test_what_cluster_state_shows() -> None:
         "last_seen": "2030-01-01T12:00:07.500+00:00",
     }
     assert (shown[1]["status"], shown[1]["last_seen"]) == ("offline", None)
+
+
+def test_the_time_last_seen_outlives_a_report_without_it_and_a_snapshot() -> None:
+    machine = StateMachine()
+    reference = State()
+    for index, seen_ms in enumerate(({"w1": 1000, "w2": 2000}, {"w2": 3000}), 1):
+        command = json.dumps({"op": "worker_silence", "silent_ms": {"w1": 5, "w2": 5}, "seen_ms": seen_ms})
+        machine.apply(LogEntry(index=index, term=1, kind=EntryKind.COMMAND, command=command.encode()))
+        reference.apply(index, "command", command)
+    snapshot = machine.freeze()()
+    assert machine.restored(snapshot).seen_ms == {"w1": 1000, "w2": 3000}
+    assert reference.difference(snapshot) == ""
