@@ -41,7 +41,7 @@ class _LeaderClient:
     converse:          creates the connection to a node from its name and address; by default over gRPC
     """
 
-    _stub: ClassVar[Callable[[Any], Any]]
+    _stub: ClassVar[type[Any]]
 
     def __init__(
         self,
