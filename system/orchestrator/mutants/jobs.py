@@ -198,7 +198,6 @@ JOBS = (
         "a new leader does not watch the attempts that earlier leaders started",
         ("marathon#1652",),
         Place(DISPATCHER, "expired", _expire_only_own_attempts),
-        nemeses=("cloud",),
     ),
     _bug(
         9,
@@ -206,7 +205,7 @@ JOBS = (
         "the task of a dead worker is never given out again",
         ("dolphinscheduler#2356", "spark#33818"),
         Place(DISPATCHER, "expired", _expire_nothing),
-        nemeses=("cloud",),
+        nemeses=("kill:worker",),
     ),
     _bug(
         10,
