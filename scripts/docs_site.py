@@ -28,6 +28,7 @@ TASKS = {
     "Start servers and programs": "Program Postgres MySQL Redis MongoDB RabbitMQ Kafka Minio Stub External Parser",
     "Test a database or a queue": "run Result System SqlClient Node Start Fail Compacted Fault",
     "Judge a history": "judge read_history Recording History Verdict Validity Anomaly",
+    "Use the orchestrator": "ClusterClient ClusterUnavailable",
     "Errors": "PlanError ClusterError RehearsalError HistoryError RecordError",
 }
 
