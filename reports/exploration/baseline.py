@@ -63,9 +63,9 @@ class Baseline:
         """Return the entries that apply to a difference, with the columns that each accepts."""
         columns_by_entry = {}
         for name, entry in self.entries.items():
-            if entry.only is not None and part.name not in entry.only:
+            if entry.only is not None and part.names.isdisjoint(entry.only):
                 continue
-            if name in (part.entry, part.name):
+            if name in (part.entry, *part.names):
                 columns_by_entry[name] = set(part.columns)
             elif name.startswith(f"{part.kind}("):
                 # The name lists columns in parentheses, as in "jobs:different(attempts, worker)".
@@ -108,7 +108,7 @@ class Baseline:
         needed: set[tuple[str, str]] = set()
         for part in parts:
             for name in self._entries_for(part):
-                needed |= {(name, ""), (name, part.name)}
+                needed |= {(name, finding_name) for finding_name in ("", *part.names)}
 
         unneeded = []
         for name, entry in sorted(self.entries.items()):

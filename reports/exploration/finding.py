@@ -38,11 +38,29 @@ class Guess:
 
 
 @dataclass(frozen=True, slots=True)
+class Evidence:
+    """What a trial has shown about a difference in a store.
+
+    after_failure: whether a reply was an error or a refusal, so that the client knows of a problem
+    only_new_rows: whether only rows that the trial has added are wrong, and none is missing
+    has_amount:    whether a column of these rows is named like money or a quantity
+    """
+
+    table: str
+    store: str
+    after_failure: bool = False
+    only_new_rows: bool = False
+    has_amount: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Part:
     """One kind of difference in one table. This is what an entry of a baseline accepts.
 
     name: the name of its finding. kind: such as "charges:doubled". columns: those that differ, or the route of a call
     trial, command: the first trial that has shown it, and the shell command that repeats this trial
+    evidence: None if the difference is not in a store, as with a wrong reply
+    previous_name: what `name` was in an earlier release, if that differs
     """
 
     name: str
@@ -53,6 +71,13 @@ class Part:
     rows: tuple[Row, ...] = ()
     trial: str = field(default="", compare=False)
     command: str = field(default="", compare=False)
+    evidence: Evidence | None = field(default=None, compare=False)
+    previous_name: str = field(default="", compare=False)
+
+    @property
+    def names(self) -> set[str]:
+        """Return the names under which a baseline may have its finding."""
+        return {self.name, self.previous_name or self.name}
 
     @property
     def entry(self) -> str:
@@ -130,6 +155,14 @@ class Finding:
     @property
     def name(self) -> str:
         return self.parts[0].entry if self.is_general else self.names[0]
+
+    def note_renaming(self, subject: str, previous_subject: str) -> None:
+        """Make it match in `known` and in baselines that have an earlier name of its case."""
+        self.parts = [
+            replace(part, previous_name=part.name.replace(f":{subject}", f":{previous_subject}", 1))
+            for part in self.parts
+        ]
+        self.aliases = self.aliases + [f"{part.previous_name} {part.entry}" for part in self.parts]
 
     def beside(self, other: Finding | None) -> Finding:
         """Return this finding with the differences of another one of the same trial."""

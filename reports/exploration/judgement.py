@@ -28,6 +28,7 @@ from crosswind.reports.exploration.result import (
     Outcome,
     Trial,
 )
+from crosswind.reports.exploration.table_use import TableUse
 from crosswind.reports.words import OUTCOME, visible
 
 # The unit in the account of a recording that has failed or is empty. No consent to gaps lets that pass.
@@ -76,6 +77,7 @@ class Judgement(Exploration):
     notes:       remarks, such as what was not compared
     masks:       the values that vary from run to run
     is_recorded: whether the cases come from a recording. Recorded cases are allowed to change no data
+    renamed_cases: {the title of a case: (its name, its name in an earlier release)}
     """
 
     cases: list[CaseResult] = field(default_factory=list)
@@ -88,6 +90,8 @@ class Judgement(Exploration):
     accepts_all: bool = False
     added: list[str] = field(default_factory=list)
     unmet: list[str] = field(default_factory=list)
+    table_use: TableUse = field(default_factory=TableUse)
+    renamed_cases: dict[str, tuple[str, str]] = field(default_factory=dict)
 
     def __repr__(self) -> str:
         return "\n".join([headline(self), *_brief_lines(self.new_findings)])
@@ -104,6 +108,8 @@ class Judgement(Exploration):
         finding = trial.finding
         if not finding:
             return None
+        if trial.case in self.renamed_cases:
+            finding.note_renaming(*self.renamed_cases[trial.case])
         finding.is_known = self._is_accepted(finding, known)
         if trial.outcome is not Outcome.FAIL:
             return None

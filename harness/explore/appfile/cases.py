@@ -55,6 +55,7 @@ class Chooser:
         self._rules = rules
         self._account = account
         self._routes = routes_of(recording.requests)
+        self._statements = frozenset[str]().union(*(request.statements for request in recording.requests))
         self._keyring = Keyring(recording, rules.timeout_s)
         self._examples = sorted(self._make_examples(), key=lambda example: example.index)
         # The tables with recorded work that a restart has not brought back.
@@ -184,6 +185,7 @@ class Chooser:
             examples[0].recorded.before,
             frozenset(self._recording.sessions),
             is_likely=is_likely,
+            recorded_statements=self._statements,
             variant="" if set(numbers) == {"1"} else variant,
             credentials=CaseCredentials(
                 self._keyring, [example.recorded for example in (*examples, *others)]

@@ -45,11 +45,13 @@ class Action:
     perform: a function that performs the action once. Two threads may call it at the same time.
         If there is no reply within `Rules.timeout_s`, it returns `Answer.NONE`
     former_names: what earlier releases called the action, so that their names in `known` still match
+    previous_name: the one of these that a baseline may have
     """
 
     name: str
     perform: Callable[[App], Reply]
     former_names: tuple[str, ...] = ()
+    previous_name: str = ""
 
 
 class Credentials(Protocol):
@@ -73,6 +75,7 @@ class Case:
     locate:   a function that replays actions to find the state from which the case starts. It gets the `Bench` when
               the case is due, and returns the case to try, with the same name. It may raise `LeftOut`
     variant:  tells apart cases of the same actions, such as "after one run". The names of findings do not have it
+    recorded_statements: those of all requests of its recording. They show which tables the application reads
     """
 
     actions: tuple[Action, ...]
@@ -83,6 +86,7 @@ class Case:
     locate: Callable[[Any], Case] | None = None
     variant: str = ""
     credentials: Credentials | None = None
+    recorded_statements: frozenset[str] = frozenset()
 
     @property
     def name(self) -> str:

@@ -7,10 +7,11 @@ from collections import defaultdict
 from collections.abc import Iterable
 from itertools import product
 
-from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.explore.judgement import words
+from crosswind.harness.explore.judgement.actions import Answer, Case, Reply
 from crosswind.harness.explore.judgement.comparison import Match, call_of
 from crosswind.harness.explore.state import Difference
-from crosswind.reports.exploration.finding import Finding, Part, Row, Rule
+from crosswind.reports.exploration.finding import Evidence, Finding, Part, Row, Rule
 from crosswind.reports.secrets import hide
 
 _MOST_ROWS = 20
@@ -51,9 +52,19 @@ def clause(found: Iterable[Difference]) -> str:
 
 
 def finding_of(
-    rule: Rule, case: Case, sentence: str, match: Match, first: list[Difference], kind: str = ""
+    rule: Rule,
+    case: Case,
+    sentence: str,
+    match: Match,
+    first: list[Difference],
+    kind: str = "",
+    *,
+    replies: Iterable[Reply] = (),
 ) -> Finding:
-    """Return a finding with all the differences of `match`. first: those that name it"""
+    """Return a finding with all the differences of `match`. first: those that name it. replies: those of a race"""
+    has_failed = rule in (Rule.ATOMIC, Rule.REFUSED) or any(
+        reply.answer is not Answer.SUCCESS for reply in replies
+    )
     groups: dict[tuple[str, str, tuple[str, ...]], list[Difference]] = defaultdict(list)
     for it in dict.fromkeys([*first, *match.differences]):
         columns = filter(None, [call_of(it.fact), *it.baseline_columns])
@@ -67,6 +78,7 @@ def finding_of(
             columns,
             None if some[0] in match.doubted else match.differences[some[0]],
             tuple(rows_of(some)),
+            evidence=_evidence(some, after_failure=has_failed),
         )
         for (table, effect, columns), some in groups.items()
     ]
@@ -74,6 +86,18 @@ def finding_of(
     finding.rows += [row for it in finding.parts for row in it.rows[1:]][:_MOST_ROWS]
     finding.aliases = aliases(finding, case)
     return finding
+
+
+def _evidence(differences: list[Difference], *, after_failure: bool) -> Evidence:
+    """Return the evidence of differences that have one table and one effect."""
+    first = differences[0]
+    return Evidence(
+        table=first.table,
+        store=first.fact.change.store,
+        after_failure=after_failure,
+        only_new_rows=all(difference.got and difference.got.kind == "insert" for difference in differences),
+        has_amount=any(words.has_amount(difference.fact) for difference in differences),
+    )
 
 
 def aliases(finding: Finding, case: Case) -> list[str]:

@@ -110,7 +110,7 @@ class Race:
         writes = (it for run in self._expected.alone for it in run.messages if it.source != CLIENT)
         first = leading(match, (it.label for it in writes if it.side == "reply" and not it.harmless))
         sentence = f"{self._both()}, but {clause(first)}, unlike in any serial order"
-        finding = finding_of(Rule.SERIAL, self._expected.case, sentence, match, first)
+        finding = finding_of(Rule.SERIAL, self._expected.case, sentence, match, first, replies=self._replies)
         former = min((self._match(state, it).suspects for it in self._serial), key=len)
         finding.aliases += aliases(
             replace(finding, tables=[*{it.table for it in former}]), self._expected.case

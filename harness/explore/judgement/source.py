@@ -14,6 +14,7 @@ from crosswind.harness.explore.faults.points import Selection
 from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.faults.source import FaultSource
 from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged
+from crosswind.harness.explore.judgement.case_facts import note_case
 from crosswind.harness.explore.judgement.chance import beside_controls
 from crosswind.harness.explore.judgement.late_work import Call, calls_of
 from crosswind.harness.explore.judgement.learning import Expected
@@ -145,6 +146,7 @@ class CaseSource:
         finally:
             shared.note_side_effects(self.case.name)
         self.entry.changes = expected.changes
+        note_case(whole, self.case, [message for run in expected.alone for message in run.messages])
         # The search for a start may have chosen other examples than those of `self.case`.
         self.entry.work_s = sum(
             fmean(run.work_s for run in expected.runs_of([it])) for it in expected.case.actions

@@ -114,7 +114,7 @@ def only_delete(requests: Sequence[str], facts: Sequence[Fact]) -> bool:
     return not (counts and all(counts)) and all(map(_DELETES.search, requests))
 
 
-def _has_amount(fact: Fact) -> bool:
+def has_amount(fact: Fact) -> bool:
     return any(value and _AMOUNT.search(name) for name, value in (fact.change.new or {}).items())
 
 
@@ -123,11 +123,9 @@ def _is_by_product(fact: Fact) -> bool:
 
 
 def _is_log(fact: Fact) -> bool:
-    return bool(_AUDITS.search(fact.table) or (_LOGS.search(fact.table) and not _has_amount(fact)))
+    return bool(_AUDITS.search(fact.table) or (_LOGS.search(fact.table) and not has_amount(fact)))
 
 
 def _is_session(fact: Fact) -> bool:
     row = fact.change.new or fact.change.old or {}
-    return (
-        bool(_SESSIONS.search(fact.table)) and any(map(_OF_A_SESSION.search, row)) and not _has_amount(fact)
-    )
+    return bool(_SESSIONS.search(fact.table)) and any(map(_OF_A_SESSION.search, row)) and not has_amount(fact)
