@@ -250,7 +250,7 @@ class Recorder:
         text = body.decode(errors="replace") if len(body) <= _MAX_KEPT_BYTES else None
         recorded = Recorded(
             request,
-            status_of(response),
+            status_of(response, body),
             before,
             self._last_snapshot,
             changes,

@@ -11,6 +11,7 @@ from urllib.parse import parse_qsl, unquote
 
 from crosswind.clusters.proxies.exchanges import operations
 from crosswind.clusters.proxies.exchanges.http1 import route
+from crosswind.harness.explore.appfile.reply_errors import body_has_error, redirect_has_error
 from crosswind.harness.explore.judgement.actions import Answer, Reply
 from crosswind.harness.explore.state.masks import leaves
 from crosswind.harness.scripted import App
@@ -18,6 +19,8 @@ from crosswind.harness.scripted import App
 Headers = Sequence[tuple[str, str]]
 READS = ("GET", "HEAD", "OPTIONS")
 MAX_REPLY_BYTES = 1_000_000
+# Ends a status below 400 whose response reports an error in another way.
+_WITH_ERROR = " with an error"
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -97,13 +100,19 @@ class Request:
 BROKEN = (OSError, http.client.HTTPException)
 
 
-def status_of(response: http.client.HTTPResponse) -> str:
-    """Return a response's status and, for a redirect, its target.
+def status_of(response: http.client.HTTPResponse, body: bytes) -> str:
+    """Return a response's status, the target of a redirect, and whether it reports an error all the same.
 
     The target is often the only difference between a failed and a successful form submission.
     """
     target = response.getheader("Location") if 300 <= response.status < 400 else None
-    return f"{response.status} to {route(target) or '/'}" if target else str(response.status)
+    if target:
+        status = f"{response.status} to {route(target) or '/'}"
+        has_error = redirect_has_error(target)
+    else:
+        status = str(response.status)
+        has_error = response.status < 300 and len(body) < MAX_REPLY_BYTES and body_has_error(body)
+    return status + _WITH_ERROR if has_error else status
 
 
 def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -> Reply:
@@ -111,6 +120,7 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
 
     The reply is a success if it has the recorded status, or if both statuses are 2xx. If the request was refused in
     the recording, any status below 400 is a success. A status is a text, such as "302 to /login".
+    A reply that reports an error in its body or its redirect is no success, unless the recorded one did so too.
     """
     address = app.address(request.role)
     try:
@@ -127,11 +137,16 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
     if is_cut_off:
         return Reply(Answer.ERROR, "with a broken connection")
 
-    status = status_of(response)
+    status = status_of(response, body)
     are_both_2xx = status.startswith("2") and recorded_status.startswith("2")
     # A request that was refused in the recording may work from another state, with a status that is not known.
-    is_expected = status == recorded_status or are_both_2xx or recorded_status >= "400"
-    if is_expected and response.status < 400:
+    is_expected = (
+        status in (recorded_status, recorded_status.removesuffix(_WITH_ERROR))
+        or are_both_2xx
+        or recorded_status >= "400"
+    )
+    has_new_error = status.endswith(_WITH_ERROR) and not recorded_status.endswith(_WITH_ERROR)
+    if is_expected and response.status < 400 and not has_new_error:
         answer = Answer.SUCCESS
     elif 400 <= response.status < 500:
         answer = Answer.REFUSAL

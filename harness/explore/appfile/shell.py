@@ -21,6 +21,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile import compose
 from crosswind.harness.explore.appfile.confinement import PREPARE, RECORDED, Confinement
 from crosswind.harness.explore.appfile.file import AppFile
+from crosswind.harness.explore.appfile.reply_errors import body_has_error
 from crosswind.harness.explore.appfile.roles import variables
 from crosswind.harness.explore.appfile.urls import OVERRIDING, UNSET
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, folder
@@ -87,6 +88,8 @@ class Shell:
         self._confinement = confinement
         self._here = file.here.resolve()
         self._checked_commands: set[str] = set()
+        # The commands whose output has an error of JSON-RPC or GraphQL even without a fault.
+        self._commands_with_errors: set[str] = set()
         # How far above the file's folder the commands reach.
         self._levels_up = min(
             max(script.count("../") for script in file.scripts().values()), len(self._here.parents)
@@ -164,6 +167,8 @@ class Shell:
             # Only a command's first run is checked, since later ones may fail by a fault.
             if name not in self._checked_commands:
                 self._checked_commands.add(name)
+                if body_has_error(output):
+                    self._commands_with_errors.add(name)
                 if code in (126, 127):  # the shell cannot execute the program, or cannot find it
                     raise PlanError(
                         f"{self._file.path}: commands.{name}: {_last_lines(errors)}; install the program,"
@@ -179,6 +184,8 @@ class Shell:
             is_html = output.startswith("<")
             if code:
                 return Reply(Answer.ERROR, f"exit {code}", output, is_html)
+            if name not in self._commands_with_errors and body_has_error(output):
+                return Reply(Answer.ERROR, "with an error", output)
             return Reply(Answer.SUCCESS, "", output, is_html)
 
         return Action(name, perform)

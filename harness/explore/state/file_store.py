@@ -16,6 +16,7 @@ from crosswind.clusters.machine.supervisor_client import python_env
 from crosswind.harness.explore.state import file_rows
 from crosswind.harness.explore.state.file_places import Places
 from crosswind.harness.explore.state.masks import without_tokens
+from crosswind.harness.explore.state.tracebacks import without_new_traces
 from crosswind.harness.explore.state.tracker import Change, Delta, Remarks, Row, StoreError
 
 # A tree of the keeper, and a path in it.
@@ -277,12 +278,16 @@ class Files:
         muted_parts = self._muted_parts.get(self._row_of(file), ())
         before = file_rows.without(self._content(old), muted_parts)
         after = file_rows.without(self._content(new), muted_parts)
-        changes = list(file_rows.of_file(*self._row_of(file), before, after))
+        judged = without_new_traces(before, after)
+        has_traces = judged != after
+        if has_traces:
+            self._remarks.note(f"the stack traces in `{self._row_of(file)[0]}` are not judged")
+        changes = list(file_rows.of_file(*self._row_of(file), before, judged))
         changes = file_rows.with_mode(changes, old, new)
         # A change of only the mode or owner needs a row of its own. But a timer that rewrites the muted parts of its
         # file may replace the file, and so give it a new mode. That is noise too.
         is_rewritten_noise = muted_parts and (old and old.digest) != (new and new.digest)
-        if not (is_rewritten_noise or any(change.new for change in changes)):
+        if not (is_rewritten_noise or has_traces or any(change.new for change in changes)):
             changes += file_rows.of_access(*self._row_of(file), old, new)
 
         # A file that `ignore` names is muted when it first changes, so that it is not reset either.
