@@ -20,7 +20,7 @@ from functools import partial
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile import lookups, partners
 from crosswind.harness.explore.appfile.credentials import CaseCredentials, Keyring
-from crosswind.harness.explore.appfile.names import names_of, routes_of
+from crosswind.harness.explore.appfile.names import masked_routes_of, names_of, routes_of
 from crosswind.harness.explore.appfile.partners import Example, Pair, rank
 from crosswind.harness.explore.appfile.recorder import Recorded, Recording, work
 from crosswind.harness.explore.appfile.replay import READS
@@ -55,6 +55,7 @@ class Chooser:
         self._rules = rules
         self._account = account
         self._routes = routes_of(recording.requests)
+        self._masked_routes = masked_routes_of(recording.requests)
         self._statements = frozenset[str]().union(*(request.statements for request in recording.requests))
         self._keyring = Keyring(recording, rules.timeout_s)
         self._examples = sorted(self._make_examples(), key=lambda example: example.index)
@@ -117,35 +118,33 @@ class Chooser:
         requests += [
             request for request in self._recording.unchanged if request.statements and request.status < "500"
         ]
-        names = names_of({request: self._routes[request] for request in requests})
         facts = {request: self._main_facts(request) for request in requests}
         indices = {request: index for index, request in enumerate(self._recording.requests)}
         name_counts = Counter[str]()
-        # One route may serve several forms, which change different columns. They are named "route", "route #2", etc.
-        forms = _Forms()
+        # The requests that do real work come first, and so get the lowest numbers.
+        requests.sort(key=lambda request: not facts[request])
+        names = _full_names(requests, self._routes, facts)
+        masked_names = _full_names(requests, self._masked_routes, facts)
         former_forms = _Forms()
-        # {a name in earlier releases: the first of today's names that stands for it}
+        # {a name in earlier releases: the first of the later names that stands for it}
         successors: dict[str, str] = {}
 
-        # The requests that do real work come first, and so get the lowest numbers.
-        for request in sorted(requests, key=lambda request: not facts[request]):
-            name = names[request]
-            former_names: tuple[str, ...] = ()
-            if request.changes and request.status >= "400":
-                # A request that wrote although it was refused is named with its status.
-                name += f" -> {request.status}"
-            elif facts[request]:
-                name = forms.name(name, [fact for fact in facts[request] if fact.kind != "touch"])
+        for request in requests:
+            masked_name = masked_names[request]
+            # A request whose route has no further fixed word keeps its name, even if others have left that route.
+            name = masked_name if self._routes[request] == self._masked_routes[request] else names[request]
+            all_names = {masked_name}
+            if facts[request] and request.status < "400":
                 # Earlier releases named a request only by its route and form, and explored only the first request of
                 # each form. Users may have stored such a name, so it still selects the name that this request has now.
-                former_name = former_forms.name(self._routes[request], facts[request])
-                successors.setdefault(former_name, name)
-                if successors[former_name] == name and former_name != name:
-                    former_names = (former_name,)
+                former_name = former_forms.name(self._masked_routes[request], facts[request])
+                if successors.setdefault(former_name, masked_name) == masked_name:
+                    all_names.add(former_name)
+            former_names = tuple(sorted(all_names - {name}))
             name_counts[name] += 1
             yield Example(
                 recorded=request,
-                action=Action(name, partial(self._keyring.replay, request), former_names),
+                action=Action(name, partial(self._keyring.replay, request), former_names, masked_name),
                 index=indices[request],
                 number=name_counts[name],
                 shape=shape_of(request.changes, self._rules),
@@ -309,13 +308,32 @@ class Chooser:
                 if name in seen_names or not lookups.is_lookup(read, write):
                     continue
                 seen_names.add(name)
-                action = Action(name, partial(lookups.get_or_create, read, write, self._keyring))
+                masked_name = f"{self._masked_routes[read]} then {example.action.previous_name}"
+                perform = partial(lookups.get_or_create, read, write, self._keyring)
+                action = Action(name, perform, (masked_name,), masked_name)
                 credentials = CaseCredentials(self._keyring, [read, write])
                 case = Case(
                     (action, action), None, frozenset(self._recording.sessions), credentials=credentials
                 )
                 locate = partial(lookups.locate, case, write)
                 yield replace(case, locate=partial(_controlled, locate, [example]))
+
+
+def _full_names(
+    requests: Sequence[Recorded], routes: dict[Recorded, str], facts: dict[Recorded, list[Fact]]
+) -> dict[Recorded, str]:
+    """Return the name of each request: its route, and what tells it from the other requests of that route."""
+    names = names_of({request: routes[request] for request in requests})
+    forms = _Forms()
+    for request in requests:
+        if request.changes and request.status >= "400":
+            # A request that wrote although it was refused is named with its status.
+            names[request] += f" -> {request.status}"
+        elif facts[request]:
+            names[request] = forms.name(
+                names[request], [fact for fact in facts[request] if fact.kind != "touch"]
+            )
+    return names
 
 
 class _Forms:
@@ -426,10 +444,11 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
 
 
 def _spellings(name: str, cases: Sequence[Case]) -> list[str]:
-    """Return today's names for a name of an earlier release, or for a pair in the other order."""
+    """Return today's names for a name or title of an earlier release, or for a pair in the other order."""
     return [
-        case.name
+        case.name + suffix
         for case in cases
         for names in itertools.product(*((action.name, *action.former_names) for action in case.actions))
-        if sorted(names) == sorted(name.split("+"))
+        for suffix in ("", f", {case.variant}")
+        if name.endswith(suffix) and sorted(names) == sorted(name.removesuffix(suffix).split("+"))
     ]

@@ -13,10 +13,56 @@ from crosswind.reports.secrets import hide
 
 # Parameters that usually choose an operation. They only label a request, and merge none.
 _OPERATION = re.compile(r"_?(action|op|operation|cmd|command|do|intent|method)", re.IGNORECASE)
+# What follows only such segments names a resource, and not one of its rows.
+_PREFIX = re.compile(r"|_?api|rest|rpc|app|auth|oauth2?|admin|internal|public|\w+\.php|v\d[\w.]{0,8}")
+_WORD_WITH_DIGIT = re.compile(r"[a-z]{2,14}\d(?:[-_][a-z]{2,14})?")
+_TERM = re.compile(
+    r"(?:oauth|saml|fido|ipv|utf|sha|md|base|web|http)\d{1,3}|2fa|u2f|s3|ec2|k8s|i18n|l10n|x509|b2[bc]"
+    r"|v\d{1,2}(?:\.\d|(?:alpha|beta)\d?)"
+)
+# After "token" or "password", any other word may be the secret itself.
+_STEP = re.compile(
+    r"new|create|add|edit|update|change|delete|refresh|renew|revoke|rotate|verify|confirm|reset|forgot|request"
+    r"|introspect|login|logout|current"
+)
+# Such a column holds one of a few fixed words, which identifies no row.
+_CATEGORY = re.compile(r"(?:role|type|kind|status|state|action|event|scope)$", re.IGNORECASE)
 
 
 def routes_of(requests: Sequence[Recorded]) -> dict[Recorded, str]:
-    """Return each request's method and path, without ids."""
+    """Return each request's method and path, with * for its ids and with its fixed words."""
+    possible_ids = set[str]()
+    for request in requests:
+        for change in request.changes:
+            for row in filter(None, (change.old, change.new)):
+                possible_ids |= {str(value) for column, value in row.items() if not _CATEGORY.search(column)}
+
+    routes = {}
+    for request, masked_route in masked_routes_of(requests).items():
+        method, path, *operation = masked_route.split(" ")
+        segments = path.split("/")
+        words = ["", *re.sub(r"^\w+://[^/]*", "", request.request.path).lstrip("/").split("/")]
+        for index, word in enumerate(words[: len(segments)]):
+            if segments[index] == "*" and _is_fixed(word, words[:index], possible_ids):
+                segments[index] = word
+        routes[request] = " ".join([method, "/".join(segments), *operation])
+    return routes
+
+
+def _is_fixed(word: str, before: Sequence[str], possible_ids: set[str]) -> bool:
+    """Tell whether a segment of a path belongs to the route. before: the segments that precede it"""
+    names_resource = all(map(_PREFIX.fullmatch, before))
+    is_plain_word = not route(f"{before[-1]}/{word}").endswith("*")
+    if is_plain_word or _TERM.fullmatch(word) or _STEP.fullmatch(word):
+        return names_resource or word not in possible_ids
+    return names_resource and bool(_WORD_WITH_DIGIT.fullmatch(word)) and word not in possible_ids
+
+
+def masked_routes_of(requests: Sequence[Recorded]) -> dict[Recorded, str]:
+    """Return each request's method and path, with * for all that may be an id.
+
+    Earlier releases named requests by these routes, and users have stored those names. So the rule must not change.
+    """
     routes = {}
     ids = set[str]()
     for request in requests:
@@ -63,7 +109,7 @@ def _words(recorded: Recorded, name: str) -> Iterator[tuple[int | str, str]]:
     for index, segment in enumerate(_path_segments(request.name())):
         # The route has "*" for each segment that some row holds, since it may be an id. But a segment that follows an
         # id, like "pay" in /orders/7/pay, is seldom another id. So it is yielded unmasked.
-        if masked_segments[index - 1] == "*":
+        if masked_segments[index - 1] == "*" and (segment != "*" or masked_segments[index] == "*"):
             yield index, segment
 
     stored_values: set[str | None] = set()
