@@ -11,6 +11,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
+from pathlib import Path
 from urllib.parse import quote
 
 from crosswind._secret_words import AMBIGUOUS, CERTAIN, OF_FIELDS, OF_TABLES
@@ -90,6 +91,17 @@ _PUBLIC_NAME = re.compile(
     r"_(?:file|path|dir|name|type)$|(?:cache|foreign|hash|lock|partition|primary|public|routing|shard|sort)_key$",
     re.IGNORECASE,
 )
+# A reply of /token or a row of `sessions` is secret as a whole, except for what says why a request has failed.
+_ERROR_FIELD = re.compile(
+    r"(?:^|[._])err(?:ors?)?(?:\.\d+)?(?:\.extensions)?(?:[._]?(?:code|type|description|message|hint))?$"
+)
+# Such as "invalid_grant" or "TOKEN_EXPIRED".
+_ERROR_CODE = re.compile(
+    r"(?:[a-z]+_){0,4}(?:err|error|invalid|denied|expired|failed|not|already|unauthorized|forbidden|conflict)"
+    r"(?:_[a-z]+){0,4}",
+    re.IGNORECASE,
+)
+_PATH_OR_NAME = re.compile(r"[\w/-]+(?:\.[\w/-]+)*")
 # Hiding a shorter value wherever it occurs would ruin the text. So would hiding these default passwords.
 _MIN_LENGTH = 6
 _DEFAULT_PASSWORDS = frozenset(
@@ -107,6 +119,8 @@ class Secrets:
 
     def __init__(self, system: object = None) -> None:
         self.values: list[str] = []
+        # The values that also name the project, as a password for development often does.
+        self._project_words: set[str] = set()
         roles = getattr(system, "roles", None)
         parts = [system, *roles.values()] if isinstance(roles, Mapping) else [system]
         values = set(_values_of(os.environ))
@@ -123,15 +137,21 @@ class Secrets:
             value for value in values if len(value) >= _MIN_LENGTH and value.lower() not in _DEFAULT_PASSWORDS
         )
         self.values = sorted({*self.values, *usable}, key=len, reverse=True)
+        self._project_words.update(filter(_names_project, self.values))
 
-    def hide(self, text: str) -> str:
-        """Return the text with *** in place of each secret. It keeps its number of lines."""
+    def hide(self, text: str, *, everywhere: bool = False) -> str:
+        """Return the text with *** in place of each secret. It keeps its number of lines.
+
+        everywhere: whether a password that is also the project's name is hidden within paths and names too
+        """
         for value in self.values:
             if value not in text:
                 continue
             if value.isdecimal():
                 # A number is hidden only where it is not a part of a longer number.
                 text = re.sub(rf"(?<!\d){value}(?!\d)", HIDDEN, text)
+            elif value in self._project_words and not everywhere:
+                text = _hidden_outside_paths(value, text)
             else:
                 text = text.replace(value, _stars(value))
 
@@ -168,6 +188,11 @@ def hide(text: str) -> str:
     return known().hide(text)
 
 
+def hide_for_name(text: str) -> str:
+    """Hide the secrets in a part of a finding's name. Users store names, so these must not depend on the folder."""
+    return known().hide(text, everywhere=True)
+
+
 def hide_in(error: BaseException) -> None:
     """Hide the secrets in an error's message and notes, for a caller that will print it."""
     error.args = tuple(hide(argument) if isinstance(argument, str) else argument for argument in error.args)
@@ -187,8 +212,33 @@ def is_secret_field(name: str, value: str, table: str = "") -> bool:
     is_public = _PUBLIC_NAME.search(name) or name.endswith(("_count", "_used", "_attempts"))
     if _FIELD.search(name) and not is_public:
         return value not in ("", "true", "false")
+    if _ERROR_FIELD.search(name) or (
+        name.endswith(("code", "status", "reason")) and _ERROR_CODE.fullmatch(value)
+    ):
+        return False
     is_likely = is_secret_table(table) or (_AMBIGUOUS_FIELD.search(name) and not is_public)
     return bool(is_likely and not _PLAIN.fullmatch(value))
+
+
+def _names_project(value: str) -> bool:
+    """Tell whether a value is in the path of the working directory, or is the name of a file or folder there."""
+    if not re.fullmatch(r"[\w-]+", value):
+        return False
+    try:
+        folder = Path.cwd()
+        return value in str(folder) or any(path.stem == value for path in folder.iterdir())
+    except OSError:
+        return False
+
+
+def _hidden_outside_paths(value: str, text: str) -> str:
+    """Hide a value, but not in "/srv/VALUE/app.py" or "VALUE_orders". Stars there would only give it away."""
+
+    def hide_word(match: re.Match[str]) -> str:
+        is_path_or_name = re.search(r"[/._]", match[0].replace(value, ""))
+        return match[0] if is_path_or_name else match[0].replace(value, HIDDEN)
+
+    return _PATH_OR_NAME.sub(hide_word, text)
 
 
 def _without_logins(command: re.Match[str]) -> str:
@@ -246,6 +296,8 @@ def _is_false_positive(match: re.Match[str]) -> bool:
     if not match.groupdict().get("ambiguous"):
         return False
     value = match[value_group]
+    if match["ambiguous"] == "code" and _ERROR_CODE.fullmatch(value):
+        return True
     return bool(len(value) < _MIN_LENGTH or _NUMBERS.fullmatch(value) or _SENTENCE.match(text, value_start))
 
 

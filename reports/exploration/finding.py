@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from crosswind.reports.secrets import hide
+from crosswind.reports.secrets import hide_for_name
 
 
 class Rule(StrEnum):
@@ -119,7 +119,7 @@ class Finding:
         ]
 
     def name_in(self, table: str) -> str:
-        return ":".join(filter(None, (self.rule, self.subject, hide(table), self.kind)))
+        return ":".join(filter(None, (self.rule, self.subject, hide_for_name(table), self.kind)))
 
     @property
     def guess(self) -> str:

@@ -303,3 +303,43 @@ def test_a_failing_run_shows_no_secret(pytester, monkeypatch):
         assert "using *** ***" in page
         assert "app:***@db" in page
     assert not re.findall("of-the-class|of-the-environment|in-a-url", done.stdout.str() + first + later)
+
+
+@pytest.mark.parametrize("password", ["shop", "webshop"])
+def test_a_password_that_names_the_project_leaves_its_paths_readable(password, tmp_path, monkeypatch):
+    (tmp_path / password).mkdir()
+    monkeypatch.chdir(tmp_path / password)
+    monkeypatch.setenv("DB_PASSWORD", password)
+    readable = f"/srv/{password}/reports/report.html {password}.py:7 `{password}_orders`"
+    assert Secrets().hide(readable) == readable
+    assert Secrets().hide(f"pg://app:{password}@db password={password}") == "pg://app:***@db password=***"
+
+
+def test_only_the_name_of_the_project_stays_and_only_in_paths(tmp_path, monkeypatch):
+    (tmp_path / "webshop").mkdir()
+    monkeypatch.chdir(tmp_path)
+    secrets = Secrets()
+    secrets.add(["webshop", "swordfish"])
+    assert (
+        secrets.hide("mysql -pwebshop /hooks/swordfish using webshop.") == "mysql -p*** /hooks/*** using ***."
+    )
+    assert secrets.hide("webshop_orders", everywhere=True) == "***_orders"
+
+
+@pytest.mark.parametrize(
+    ("path", "value", "is_secret"),
+    [
+        ("body.error", "invalid_grant", False),
+        ("body.errors.0.extensions.code", "UNAUTHENTICATED", False),
+        ("body.code", "TOKEN_EXPIRED", False),
+        ("body.code", "swordfish", True),
+        ("body.error.token", "swordfish", True),
+        ("body.password", "not_valid", True),
+    ],
+)
+def test_the_error_code_of_a_secret_reply_stays(path, value, is_secret):
+    assert is_secret_field(path, value, "reply:POST /oauth2/token") == is_secret
+
+
+def test_the_error_code_of_a_redirect_stays():
+    assert Secrets().hide("/a?code=access_denied /a?code=swordfish") == "/a?code=access_denied /a?code=***"

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from crosswind.clusters.proxies.exchanges.http1 import route
 from crosswind.harness.explore.appfile.recorder import Recorded
 from crosswind.harness.explore.state.masks import leaves
-from crosswind.reports.secrets import hide
+from crosswind.reports.secrets import hide_for_name
 
 # Parameters that usually choose an operation. They only label a request, and merge none.
 _OPERATION = re.compile(r"_?(action|op|operation|cmd|command|do|intent|method)", re.IGNORECASE)
@@ -127,7 +127,7 @@ def _words(recorded: Recorded, name: str) -> Iterator[tuple[int | str, str]]:
             # only "key" for an empty value. A word that holds an id or a secret must not become part of a name.
             word = route(f"{key}/{value}").replace("/", "=", 1).removesuffix("=")
             has_id = "*" in word.split("=")
-            if not has_id and hide(word) == word:
+            if not has_id and hide_for_name(word) == word:
                 yield key, word
 
 

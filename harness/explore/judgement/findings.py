@@ -12,7 +12,7 @@ from crosswind.harness.explore.judgement.actions import Answer, Case, Reply
 from crosswind.harness.explore.judgement.comparison import Match, call_of
 from crosswind.harness.explore.state import Difference
 from crosswind.reports.exploration.finding import Evidence, Finding, Part, Row, Rule
-from crosswind.reports.secrets import hide
+from crosswind.reports.secrets import hide, hide_for_name
 
 _MOST_ROWS = 20
 
@@ -73,7 +73,7 @@ def finding_of(
     finding.parts = [
         Part(
             finding.name_in(table),
-            f"{hide(table)}:{effect}",
+            f"{hide_for_name(table)}:{effect}",
             hide(str(some[0])),
             columns,
             None if some[0] in match.doubted else match.differences[some[0]],
