@@ -18,11 +18,17 @@ class TableUse:
 
     `read` and `changed` have all words of their statements, so that no join or subquery is missed. A word too many
     can only raise a rank.
+
+    work: {the name of a case: the tables that it changes, without sessions, logs and the like}
     """
 
     inserted: list[str] = field(default_factory=list)
     read: list[str] = field(default_factory=list)
     changed: list[str] = field(default_factory=list)
+    work: dict[str, list[str]] = field(default_factory=dict)
+
+    def note_work(self, case: str, tables: Iterable[str]) -> None:
+        self.work[case] = sorted({*self.work.get(case, ()), *tables})
 
     def learn(self, statements: Iterable[str]) -> None:
         inserted = set(self.inserted)

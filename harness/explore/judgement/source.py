@@ -146,7 +146,8 @@ class CaseSource:
         finally:
             shared.note_side_effects(self.case.name)
         self.entry.changes = expected.changes
-        note_case(whole, self.case, [message for run in expected.alone for message in run.messages])
+        for run in expected.alone:
+            note_case(whole, self.case, run.messages, expected.comparison.view(run.state))
         # The search for a start may have chosen other examples than those of `self.case`.
         self.entry.work_s = sum(
             fmean(run.work_s for run in expected.runs_of([it])) for it in expected.case.actions

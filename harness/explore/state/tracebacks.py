@@ -9,11 +9,15 @@ from crosswind.harness.explore.state.tracker import Row
 
 _TRACES = (
     # Python: the frames, the exception, and the sentence that leads to the next exception of a chain.
-    r".*Traceback \(most recent call last\):\n(?:[ \t].*\n)+.*\n(?:(?:\t|[A-Z]+:  ).*\n)*"
-    r"(?:\n*(?:During handling of the above|The above exception was).*\n)?",
+    (
+        r".*Traceback \(most recent call last\):\n(?:[ \t].*\n)+.*\n(?:(?:\t|[A-Z]+:  ).*\n)*"
+        r"(?:\n*(?:During handling of the above|The above exception was).*\n)?"
+    ),
     # The JVM, Node and .NET. Node adds the error's fields in braces.
-    r"(?:[ \t]+at .*(?::\d+\)|:\d+:\d+|:line \d+|\(Native Method\)|\(Unknown Source\)).*\n)"
-    r"(?:[ \t].*\n|Caused by: .*\n|\}\n)*",
+    (
+        r"(?:[ \t]+at .*(?::\d+\)|:\d+:\d+|:line \d+|\(Native Method\)|\(Unknown Source\)).*\n)"
+        r"(?:[ \t].*\n|Caused by: .*\n|\}\n)*"
+    ),
     # Ruby
     r"(?:.*\.rb:\d+:in [`'].*\n)+",
     # PHP

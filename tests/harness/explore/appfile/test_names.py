@@ -54,7 +54,7 @@ def test_a_stored_name_still_accepts_its_finding(where, route, exit_code, tmp_pa
     finding = finding_of(Rule.ATOMIC, case, "", match, list(match.differences))
 
     result = explored(baseline=file)
-    note_case(result, case, [])
+    note_case(result, case, [], [])
     result.add(Trial(None, Outcome.FAIL, case=case.title, finding=finding), "", known)
     close_baseline(result, Rules(baseline=file))
     assert result.exit_code == exit_code
