@@ -36,6 +36,7 @@ from crosswind.system.orchestrator.job_operations import JobOperations
 from crosswind.system.orchestrator.mutants import ALL_MUTANTS, MutantError, resolve
 from crosswind.system.orchestrator.operations import Carrier, Operations
 from crosswind.workloads import WORKLOADS
+from crosswind.workloads.jobs import Jobs
 from crosswind.workloads.workload import Workload
 
 # What `pytest -m nemesis` runs besides every default workload under every default nemesis.
@@ -44,6 +45,8 @@ LEADER_DEADLINE_S = 15.0
 WORKERS_DEADLINE_S = 20.0
 FINAL_READS_DEADLINE_S = 20.0
 SETTLE_DEADLINE_S = 10.0
+# Each job is a dozen entries or more, so a node that was down has several times as much to fetch.
+SETTLE_DEADLINE_WITH_JOBS_S = 30.0
 _POLL_S = 0.05
 LAST_COMMANDS = 3  # How many writes are sent after the recovery, to make the followers catch up.
 # A follower is given 500 ms to apply a command, so a command that is younger when the run ends cannot be judged.
@@ -268,7 +271,9 @@ class _Phases:
             return {}
         applied_by_s = now_s() + APPLIED_WITHIN_S
         wanted, answered = await self._load.final_reads(FINAL_READS_DEADLINE_S)
-        settled = await until(self._settled, SETTLE_DEADLINE_S, _POLL_S, what="all nodes to catch up")
+        has_jobs = isinstance(self._load.workload, Jobs)
+        settle_deadline_s = SETTLE_DEADLINE_WITH_JOBS_S if has_jobs else SETTLE_DEADLINE_S
+        settled = await until(self._settled, settle_deadline_s, _POLL_S, what="all nodes to catch up")
         await asyncio.sleep(max(0.0, applied_by_s - now_s()))
         await self._watch.ask_for_workers()
         return {"final_reads": {"wanted": wanted, "answered": answered}, "settled": settled}

@@ -80,3 +80,10 @@ def test_the_command_and_the_manual_list_the_bugs(capsys):
     page = (Path(__file__).parents[2] / "docs" / "simulator.md").read_text()
     rows = re.findall(r"^\| (J\d\d) \| `(.*?)` \| (.*?) \|", page, re.MULTILINE)
     assert rows == [(mutant.id, mutant.name, mutant.summary) for mutant in JOB_MUTANTS.values()]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [169, 375])
+def test_a_cluster_with_a_very_slow_log_recovers(seed):
+    """These clusters commit about 11 entries a second. Assignments time out, and followers catch up slowly."""
+    assert probe(CORRECT.plan(seed)).findings == ()

@@ -183,6 +183,10 @@ class JobRequests(Requests):
         worker = Worker(worker_id, registration["cloud"])
         dispatcher = self._current_dispatcher()
         dispatcher.hear(worker, self._now_s())
+        dispatcher.note_log(self._replica.applied_index, self._replica.node.log.last_index, self._now_s())
+        if dispatcher.is_log_behind(self._now_s()):
+            return pb.TakeTaskResponse(retry_after_s=self._settings.poll_s)
+
         candidates = dispatcher.candidates(machine.scheduler, worker, self._now_s(), self._now_ms())
         if not candidates:
             return pb.TakeTaskResponse(

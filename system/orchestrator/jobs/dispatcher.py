@@ -6,6 +6,7 @@ Nothing here is replicated. Each decision becomes a command, and the scheduler c
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import chain, islice
@@ -27,6 +28,8 @@ LONGEST_RETRY_MS = 10_000
 SAME_WORKER_MS = 1000
 # Once half of a phase has finished, an attempt is a straggler if it has run this many times as long as their median.
 STRAGGLER_FACTOR = 3
+# No task is given out while entries wait longer than this for their commit. A worker waits one second for an answer.
+MAX_COMMIT_DELAY_S = 0.75
 
 # (job id, phase, task, attempt number)
 _AttemptKey = tuple[str, int, int, int]
@@ -65,6 +68,25 @@ class Dispatcher:
         self._renewed_s: dict[_AttemptKey, float] = {}
         self._heard_s: dict[Worker, float] = {}
         self._checked_s: float | None = None
+        # (index, when this leader first saw it) of entries that were not applied yet, the oldest first.
+        self._unapplied: deque[tuple[int, float]] = deque()
+
+    def note_log(self, applied_index: int, last_index: int, now_s: float) -> None:
+        """Note how far the log has come, so that `is_log_behind` knows how long entries wait."""
+        if not self._unapplied or self._unapplied[-1][0] < last_index:
+            self._unapplied.append((last_index, now_s))
+        while self._unapplied and self._unapplied[0][0] <= applied_index:
+            self._unapplied.popleft()
+
+    def is_log_behind(self, now_s: float) -> bool:
+        """Return whether an assignment would probably commit only after its worker has stopped waiting.
+
+        Such an attempt expires and is assigned again. Those entries slow the log further, so it might never recover.
+        """
+        if not self._unapplied:
+            return False
+        _, oldest_seen_s = self._unapplied[0]
+        return now_s - oldest_seen_s > MAX_COMMIT_DELAY_S
 
     def hear(self, worker: Worker, now_s: float) -> None:
         self._heard_s[worker] = now_s
