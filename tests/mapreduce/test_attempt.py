@@ -110,3 +110,13 @@ def test_the_manifest_alone_leads_to_the_output():
     assert output.published_parts(job.bucket, "job") is None
     job.complete()
     assert dict(output.read_records(job.bucket, output.published_parts(job.bucket, "job"))) == COUNTS
+
+
+def test_a_job_succeeds_although_the_store_refuses_to_delete():
+    def refuse(keys):
+        raise StoreError("access denied")
+
+    job = Job()
+    job.bucket.remove = refuse
+    job.complete()
+    assert dict(output.read_records(job.bucket, job.record.output)) == COUNTS

@@ -109,6 +109,7 @@ def test_an_exception_in_map_shows_the_record_and_only_the_users_frames():
         (MAP, "must define reduce"),
         ("def map(file, line):\n    return None\n" + REDUCE, "line 1 'a a'"),
         ("def map(file, line):\n    yield line\n" + REDUCE, "line 1 'a a'"),
+        ("def map(file, line):\n    return [next(iter([]))]\n" + REDUCE, "StopIteration.* line 1 'a a'"),
         ("def map(file, line):\n    yield 1.5, 1\n" + REDUCE, "the key 1.5"),
         ("def map(file, line):\n    return [(1, 1), ('a', 1)]\n" + REDUCE, "cannot be sorted"),
         ("def map(file, line):\n    yield 1, object()\n" + REDUCE, "cannot be stored"),

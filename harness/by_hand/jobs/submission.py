@@ -140,7 +140,11 @@ class Submission:
         paths = list(_files_in(root)) if root.is_dir() else [root]
         if not paths:
             raise ClusterError(f"the folder {name} has no files; name one that has")
+        # Inputs may overlap, as a folder and one of its files do. Each file still counts once.
+        added_paths = set(self._files.values())
         for path in paths:
+            if path in added_paths:
+                continue
             if not path.is_file():
                 raise ClusterError(f"{path} is not a regular file; remove it from the inputs")
             input_name = _printable(str(PurePosixPath(path.relative_to(root.parent))))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import io
 import json
+import logging
 import os
 import time
 from collections.abc import Callable, Sequence
@@ -22,6 +23,8 @@ from crosswind.system.orchestrator.mapreduce.reducer import reduce_records
 from crosswind.system.orchestrator.mapreduce.runs import RunFile, Span
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 from crosswind.system.orchestrator.worker.storage.errors import StoreError
+
+log = logging.getLogger(__name__)
 
 Outcome = pb.Result | pb.Failure
 
@@ -120,7 +123,11 @@ class Attempt:
     def _publish(self) -> None:
         manifest = output.manifest(self.assignment.attempt.job_id, self.assignment.inputs)
         self.upload(self.assignment.manifest_key, io.BytesIO(manifest))
-        self.bucket.remove(self.keys_to_remove())
+        # The manifest has made the output visible, so a store that refuses to delete must not fail the job.
+        try:
+            self.bucket.remove(self.keys_to_remove())
+        except StoreError as error:
+            log.warning("The temporary objects under %s stay: %s", self.assignment.job_prefix, error)
         self.report(pb.Result(bytes_written=len(manifest)))
 
     def _download(self, parts: Sequence[pb.Part], file: IO[bytes]) -> Span:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import zlib
 from collections import defaultdict
 from collections.abc import Iterator
-from functools import partial
 from itertools import chain, islice
 from operator import itemgetter, length_hint
 from typing import IO, Any
@@ -86,8 +85,11 @@ class Mapper:
         return [sum(run.end - run.start for run in runs) for runs in self._runs]
 
     def _pairs(self, file: str, batch: Batch, unread_lines: Iterator[str]) -> Iterator[tuple[Key, Any]]:
-        if self._program.map is not None:
-            return chain.from_iterable(map(partial(self._program.map, file), unread_lines))
+        map_line = self._program.map
+        if map_line is not None:
+            # The built-in `map` would take a StopIteration of the user's code for the end of the lines, and lose the
+            # rest. A generator turns it into an error.
+            return chain.from_iterable(map_line(file, line) for line in unread_lines)
         assert self._program.map_lines is not None
         return iter(self._program.map_lines(file, batch.lines))
 

@@ -36,6 +36,7 @@ def spec_of(bucket, program, *inputs, reducers=None, split_bytes=None):
     [
         (["books/"], ["books/a.txt", "books/deep/b.txt"]),
         (["books", "./books/"], ["books/a.txt", "books/deep/b.txt"]),
+        (["books", "books/a.txt", "books/deep"], ["books/a.txt", "books/deep/b.txt"]),
         (["books/a.txt", "s3://data/logs/2"], ["a.txt", "logs/2"]),
         (["s3://data/logs", "s3://data/logs/1"], ["logs/1", "logs/2"]),
         (["books/empty.txt"], []),
