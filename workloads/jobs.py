@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from random import Random
 from typing import Any
 
@@ -27,13 +27,18 @@ NO_JOB = "j0"
 SUBMITS = 0.2
 OUTPUTS = 0.25
 REPEATS = 0.03  # submissions of a job that was submitted before
-# The share of new jobs that are meant to fail.
-FAILING = 0.15
+# Only one in so many jobs is ever submitted again, because a second submission can revive a job that was lost.
+REPEATABLE_EVERY = 2
+# One in so many jobs is meant to fail, beginning with an early one, so that a short run has one too.
+FAILING_EVERY = 7
+FIRST_FAILING = 3
 # The share of reads that ask for an unfinished job. The others ask for any of the RECENT_JOBS newest.
 READS_OF_OPEN_JOBS = 0.7
 RECENT_JOBS = 20
 # How long the final reads of one job may take, apart from waiting for it.
 FINAL_READS_S = 0.5
+# How long the final reads wait for one unfinished job before they turn to the next.
+TURN_S = 0.25
 
 
 class Jobs(Workload):
@@ -60,6 +65,7 @@ class Jobs(Workload):
         self._can_fail = "submit_failing" not in without
         self._has_attempts = "attempts" not in without
         self._last_number = 0
+        self._repeatable: list[str] = []
         self._submissions: dict[str, Submission] = {}  # of all jobs that were sent, in that order
         self._recent: deque[str] = deque(maxlen=RECENT_JOBS)
         # The jobs that may be waiting or running. It is a dict, because the order of a set depends on the process.
@@ -73,10 +79,10 @@ class Jobs(Workload):
 
         choice = rng.random()
         if not reads_only:
-            if choice < REPEATS and self._recent:
-                return "submit", self._submissions[self._draw_job(rng)]
+            if choice < REPEATS and self._repeatable:
+                return "submit", self._submissions[self._draw_job_to_repeat(rng)]
             if choice < SUBMITS and len(self._open) < OPEN_JOBS:
-                return "submit", self._new_submission(rng)
+                return "submit", self._draw_submission(rng)
         f = "output" if choice >= 1 - OUTPUTS else "state"
         return f, {"job": self._draw_job(rng)}
 
@@ -85,15 +91,22 @@ class Jobs(Workload):
             return rng.choice(list(self._open))
         return rng.choice(self._recent) if self._recent else NO_JOB
 
-    def _new_submission(self, rng: Random) -> Submission:
-        self._last_number += 1
-        first_record = self._last_number * RECORDS_PER_NUMBER
-        record_count = rng.randint(MIN_RECORDS, MAX_RECORDS)
-        records = list(range(first_record, first_record + record_count))
-        submission: Submission = {"job": f"j{self._last_number}", "records": records}
-        if self._can_fail and rng.random() < FAILING:
+    def _draw_job_to_repeat(self, rng: Random) -> str:
+        """Choose mostly a new job, and else any: a scheduler may recognise only the repetitions of recent jobs."""
+        is_new = rng.random() < READS_OF_OPEN_JOBS
+        return rng.choice(self._repeatable[-OPEN_JOBS:] if is_new else self._repeatable)
+
+    def _draw_submission(self, rng: Random) -> Submission:
+        submission = self._new_submission(rng.randint(MIN_RECORDS, MAX_RECORDS))
+        if self._can_fail and len(self._submissions) % FAILING_EVERY == FIRST_FAILING - 1:
             submission["fails"] = True
         return submission
+
+    def _new_submission(self, record_count: int) -> Submission:
+        self._last_number += 1
+        first_record = self._last_number * RECORDS_PER_NUMBER
+        records = list(range(first_record, first_record + record_count))
+        return {"job": f"j{self._last_number}", "records": records}
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         if f == "submit":
@@ -117,6 +130,8 @@ class Jobs(Workload):
         job = submission["job"]
         is_new = job not in self._submissions
         if is_new:
+            if len(self._submissions) % REPEATABLE_EVERY == 0:
+                self._repeatable.append(job)
             self._submissions[job] = submission
             self._recent.append(job)
             self._open[job] = None
@@ -139,7 +154,11 @@ class Jobs(Workload):
 
     def drains(self, *, first: bool) -> Sequence[Drain]:
         with_attempts = first and self._has_attempts
-        return [_LastLook(self._submissions, self.catch_up_s, with_attempts=with_attempts).reads]
+        final_job = None
+        if first:
+            final_job = self._new_submission(MIN_RECORDS)
+            final_job["final"] = True
+        return [_LastLook(self._submissions, final_job, self.catch_up_s, with_attempts=with_attempts).reads]
 
     @property
     def long_drain_s(self) -> float:  # type: ignore[override]
@@ -147,39 +166,59 @@ class Jobs(Workload):
 
 
 class _LastLook:
-    """The final reads: they wait for each job to end, and then read its output.
+    """The final reads: they wait for all jobs to end, run one more job, and then read each job again.
 
-    After an error, the harness calls `reads` again with a new client. It goes on with the job at which it stopped.
+    The final job shows that the scheduler still works. The outputs are read last, because the retry of one job may
+    damage another that has long ended. After an error, the harness calls `reads` again with a new client. It goes on
+    where it stopped.
     """
 
-    def __init__(self, jobs: Iterable[str], timeout_s: float, *, with_attempts: bool) -> None:
-        self._remaining = deque(jobs)
+    def __init__(
+        self, jobs: Collection[str], final_job: Submission | None, timeout_s: float, *, with_attempts: bool
+    ) -> None:
+        self._awaited = deque(jobs)
+        self._unread = deque(jobs)
+        self._unsent_job = final_job
         self._timeout_s = timeout_s
         self._with_attempts = with_attempts
         self._now_s: Callable[[], float] = asyncio.get_running_loop().time
         self._last_progress_s = self._now_s()
 
     def reads(self, client: Any) -> Reads:
-        while self._remaining:
-            job = self._remaining[0]
-            yield from self._wait_for(job)
+        yield from self._wait_for_jobs()
+
+        # If a job is stuck, the verdict is clear, and a final job would only double the wait.
+        if self._unsent_job is not None and not self._awaited:
+            yield "submit", self._unsent_job
+            self._awaited.append(self._unsent_job["job"])
+            self._unread.append(self._unsent_job["job"])
+            self._unsent_job = None
+            self._last_progress_s = self._now_s()
+            yield from self._wait_for_jobs()
+
+        while self._unread:
+            job = self._unread[0]
+            if job in self._awaited:
+                # `waited_s` tells the checker that the job has had its time.
+                yield "state", {"job": job, "waited_s": self._timeout_s}
+            else:
+                yield "state", {"job": job}
             yield "output", {"job": job}
             if self._with_attempts:
                 yield "attempts", {"job": job}
-            self._remaining.popleft()
+            self._unread.popleft()
 
-    def _wait_for(self, job: str) -> Reads:
-        """Ask for a job's state until it has ended, or until no job has been seen to end for too long."""
-        was_unfinished = False
-        while self._now_s() - self._last_progress_s < self._timeout_s:
-            answer = yield "state", {"job": job}
+    def _wait_for_jobs(self) -> Reads:
+        """Ask for the jobs in turn until all have ended, or until none has been seen to end for too long."""
+        turn_began_s = self._now_s()
+        while self._awaited and self._now_s() - self._last_progress_s < self._timeout_s:
+            answer = yield "state", {"job": self._awaited[0]}
             if answer["state"] is None or answer["state"] in ENDED:
-                if was_unfinished:
-                    self._last_progress_s = self._now_s()
-                return
-            was_unfinished = True
-        # `waited_s` tells the checker that the job has had its time.
-        yield "state", {"job": job, "waited_s": self._timeout_s}
+                self._awaited.popleft()
+                self._last_progress_s = self._now_s()
+            elif self._now_s() - turn_began_s >= TURN_S:
+                self._awaited.rotate(-1)
+                turn_began_s = self._now_s()
 
 
 def _parse_state(answer: Any) -> str | None:

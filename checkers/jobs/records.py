@@ -5,6 +5,7 @@
     output    {"job": "j7"} -> also "records": a list in any order, or null if the job has no output
     attempts  {"job": "j7"} -> also "attempts": a list of Attempt
 
+A `submit` has "final": true if it came after all faults, when all other jobs had ended.
 A `state` has "waited_s" if its client had already waited so many seconds for the job, after the last fault.
 """
 
@@ -31,6 +32,7 @@ class Submission(TypedDict):
     job: str
     records: list[int]
     fails: NotRequired[bool]
+    final: NotRequired[bool]
 
 
 class Attempt(TypedDict):
@@ -72,6 +74,7 @@ class Job:
     """All that clients did with one job. Each list is in the order of invocation.
 
     submissions: with any outcome; empty if clients only asked for the job
+    output_errors: the completions of those reads of its output that did not succeed
     attempts:    what the system last told about them; None if it never did
     """
 
@@ -79,6 +82,7 @@ class Job:
     submissions: list[Call] = field(default_factory=list)
     states: list[Answered] = field(default_factory=list)
     outputs: list[Answered] = field(default_factory=list)
+    output_errors: list[Op] = field(default_factory=list)
     attempts: list[Attempt] | None = None
 
     @property
@@ -88,6 +92,10 @@ class Job:
     @property
     def is_meant_to_fail(self) -> bool:
         return any(call.invoke.value.get("fails") for call in self.submissions)
+
+    @property
+    def is_final(self) -> bool:
+        return any(call.invoke.value.get("final") for call in self.submissions)
 
     @property
     def acceptances(self) -> list[Answered]:
@@ -125,6 +133,8 @@ def jobs_of(history: History) -> list[Job]:
             _add_submission(jobs[name], call)
         elif call.completion is not None and call.type == "ok":
             _add_read(jobs[name], Answered(call.invoke, call.completion))
+        elif call.completion is not None and call.invoke.f == "output":
+            jobs[name].output_errors.append(call.completion)
     return list(jobs.values())
 
 

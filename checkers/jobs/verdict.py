@@ -5,8 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from crosswind.checkers.history import History
-from crosswind.checkers.jobs.exposure import Exposure, exposure_of, fault_periods, is_mistimed, last_heal_ns
+from crosswind.checkers.history import History, Op
+from crosswind.checkers.jobs.exposure import (
+    Exposure,
+    Period,
+    exposure_of,
+    fault_periods,
+    is_mistimed,
+    last_heal_ns,
+)
 from crosswind.checkers.jobs.records import ENDED, FAILED, STATES, SUCCEEDED, Job, jobs_of
 from crosswind.checkers.jobs.rules import violations
 from crosswind.checkers.verdict import Verdict, conclude
@@ -38,17 +45,24 @@ def jobs(history: History) -> Verdict:
     if had_faults and not exposure.faults:
         vacuous.append(_why_unexposed(exposure))
 
+    unknown = []
+    if any(map(_exists, submitted)):
+        unknown += _no_longer_working(submitted)
+        unknown += _unaccounted(submitted)
+
     summary = f"{count(len(submitted), 'job')} ({_listed(outcomes)})"
     summary += f"; {count(record_count, 'record')} came out once each"
     if had_faults:
         summary += f"; {_describe(exposure, len(faults))}"
+    if not any(job.is_meant_to_fail and job.end for job in submitted):
+        summary += "; no failing task was tried"
     return conclude(
         NAME,
         summary,
         anomalies=anomalies,
-        unknown=list(_unaccounted(submitted)) if any(map(_exists, submitted)) else [],
+        unknown=unknown,
         vacuous=vacuous,
-        warnings=[] if anomalies else list(_warnings(submitted, exposure)),
+        warnings=[] if anomalies else list(_warnings(submitted, exposure, faults)),
         evidence={
             "jobs": dict(sorted(outcomes.items())),
             "records": record_count,
@@ -77,6 +91,16 @@ def _exists(job: Job) -> bool:
 
 def _listed(outcomes: Counter[str]) -> str:
     return ", ".join(f"{number:,} {outcome}" for outcome, number in outcomes.most_common())
+
+
+def _no_longer_working(submitted: Sequence[Job]) -> Iterator[str]:
+    """Yield a reason if the final job did not succeed. A scheduler that gives up every job breaks no other rule."""
+    for job in submitted:
+        if job.is_final and job.end != SUCCEEDED:
+            yield (
+                f"the system may no longer work: {job.name} was submitted after all faults,"
+                f" and did not succeed ({_outcome(job)})"
+            )
 
 
 def _unaccounted(submitted: Sequence[Job]) -> Iterator[str]:
@@ -125,7 +149,7 @@ def _why_unexposed(exposure: Exposure) -> str:
     return "no fault met a job that clients saw running; let each task take longer, and let `state` return 'running'"
 
 
-def _warnings(submitted: Sequence[Job], exposure: Exposure) -> Iterator[str]:
+def _warnings(submitted: Sequence[Job], exposure: Exposure, faults: Sequence[Period]) -> Iterator[str]:
     # A scheduler may give up on a job, so this is no violation. But its user will want to know.
     given_up = [job for job in submitted if job.end not in (None, SUCCEEDED) and not job.is_meant_to_fail]
     if given_up:
@@ -138,3 +162,20 @@ def _warnings(submitted: Sequence[Job], exposure: Exposure) -> Iterator[str]:
         )
     if exposure.jobs and not any(job.end == SUCCEEDED for job in exposure.jobs):
         yield "no job that met a fault succeeded, so the run does not show that a retry counts each record once"
+    if errors := [error for job in submitted for error in _unexplained_output_errors(job, faults)]:
+        yield (
+            f"while no fault was active, {count(len(errors), 'read')} of a succeeded job's output gave an error and"
+            f" could not be judged, such as #{errors[0].index} ({errors[0].error}); if an output is missing,"
+            " `output` must return None"
+        )
+
+
+def _unexplained_output_errors(job: Job, faults: Sequence[Period]) -> Iterator[Op]:
+    """Yield the errors of reads of an output, if no fault was active since a client last saw the job as succeeded."""
+    successes_ns = [read.done.time_ns for read in job.seen_as(SUCCEEDED)]
+    for error in job.output_errors:
+        seen_ns = max((time_ns for time_ns in successes_ns if time_ns < error.time_ns), default=None)
+        if seen_ns is None:
+            continue
+        if not any(fault.from_ns <= error.time_ns and seen_ns <= fault.until_ns for fault in faults):
+            yield error

@@ -85,12 +85,13 @@ def test_the_final_reads_look_for_refused_jobs_too():
     async def run():
         workload = Jobs(without={"submit_failing", "attempts"})
         await drive(workload, client, 200)
+        client._refuses = False
         return await last_look(workload, client)
 
     client = Client(None, refuses=True)
     operations = asyncio.run(run())
     assert {value["job"] for f, value in operations if f == "output"} == {job for job, _ in client.submitted}
-    assert {f for f, _ in operations} == {"state", "output"}
+    assert {f for f, _ in operations} == {"submit", "state", "output"}
 
 
 @pytest.mark.parametrize(("state", "catch_up_s", "waits"), [("running", 0.01, OPEN_JOBS), ("failed", 600, 0)])
@@ -119,3 +120,34 @@ def test_attempts_are_recorded_on_the_clock_of_the_run():
 def test_an_answer_of_another_form_is_refused(f, client, remedy):
     with pytest.raises(ShapeError, match=remedy):
         asyncio.run(Jobs().call(client, f, {"job": "j1"}))
+
+
+def test_some_unfinished_jobs_are_never_submitted_again():
+    client = Client("running")
+    asyncio.run(drive(Jobs(without={"submit_failing"}), client, 3000))
+    assert list(Counter(client.submitted).values()).count(1) == OPEN_JOBS // 2
+
+
+def test_the_final_reads_follow_jobs_that_end_in_any_order_and_read_outputs_last(monkeypatch):
+    class NewestFirst(Client):
+        """Each read takes 0.1 s of a pretended clock, and a job ends every 3 s."""
+
+        now_s = 0.0
+
+        async def state(self, job):
+            self.now_s += 0.1
+            return "succeeded" if self.now_s > 3 * (OPEN_JOBS + 1 - int(job[1:])) else "running"
+
+    async def run():
+        workload = Jobs()
+        workload.catch_up_s = 5
+        await drive(workload, Client("running"), 200)
+        client = NewestFirst()
+        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: client.now_s)
+        return await last_look(workload, client)
+
+    operations = asyncio.run(run())
+    assert not any("waited_s" in value for _, value in operations)
+    assert [f for f, _ in operations if f in ("submit", "output")] == ["submit"] + ["output"] * (
+        OPEN_JOBS + 1
+    )

@@ -230,3 +230,22 @@ def test_one_wrong_answer_fails_and_the_named_operations_prove_it():
                 assert victim.process in processes
                 proof = [call for call in damaged if call.f == "submit" or call.process in processes]
                 assert anomaly.kind in {other.kind for other in judged(*proof).anomalies}, (seed, anomaly)
+
+
+@pytest.mark.parametrize(
+    ("calls", "expected"),
+    [
+        ([submit(0, final=True), *SUCCESS], "yes"),
+        ([submit(0, final=True), state(50, "failed"), output(60, None)], "unknown"),
+        ([submit(0, final=True, type="fail"), output(60, None)], "unknown"),
+    ],
+)
+def test_the_final_job_must_succeed(calls, expected):
+    assert judged(*calls, *OTHER_SUCCESS).valid == expected
+
+
+@pytest.mark.parametrize(("heal_ms", "warns"), [(60, True), (150, False)])
+def test_an_error_in_place_of_an_output_is_named_unless_a_fault_explains_it(heal_ms, warns):
+    calls = [submit(0), state(45, "running"), *SUCCESS, did("output", {"job": "j1"}, 200, type="info")]
+    verdict = judged(*calls, faults=fault(1, "kill", ["w1"], 40, heal_ms))
+    assert any("could not be judged" in warning for warning in verdict.warnings) == warns
