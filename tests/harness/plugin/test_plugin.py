@@ -69,6 +69,13 @@ def test_the_default_matrix(pytest_says: CommandLine) -> None:
     ]
 
 
+def test_without_an_object_store_the_default_matrix_leaves_out_jobs(pytest_says, monkeypatch):
+    monkeypatch.setattr("crosswind.clusters.orchestrator.object_store.installed", dict)
+    code, text = pytest_says("-m", "nemesis", "--seed=7")
+    assert code == 0, text
+    assert runs(text)[-1] == "append-workers-local-s7"
+
+
 def test_a_workload_and_a_nemesis_are_one_run_and_no_other_test(pytest_says: CommandLine) -> None:
     code, text = pytest_says("--workload=append", "--nemesis=partition", "--seed=7")
     assert code == 0, text
