@@ -15,6 +15,7 @@ PURE = [
         ROOT / f"system/orchestrator/control_plane/{name}.py"
         for name in ("replica", "state_machine", "ports")
     ),
+    *(ROOT / f"system/orchestrator/jobs/{name}.py" for name in ("scheduler", "records")),
 ]
 # Everything they may import; what is not here needs a reason.
 ALLOWED = {
@@ -30,7 +31,16 @@ ALLOWED = {
     "typing",
     "crosswind.system.orchestrator.control_plane.ports",
     "crosswind.system.orchestrator.control_plane.state_machine",
+    # The job scheduler is part of the state machine. Its commands and records are protobuf messages.
+    "base64",
+    "google.protobuf.json_format",
+    "crosswind.system.orchestrator.jobs.limits",
+    "crosswind.system.orchestrator.jobs.records",
+    "crosswind.system.orchestrator.jobs.scheduler",
+    "crosswind.system.orchestrator.pb.jobs_pb2",
 }
+# These have impure modules too, so each module that is imported from them is checked by its own name.
+PACKAGES = {"crosswind.system.orchestrator.jobs", "crosswind.system.orchestrator.pb"}
 BANNED_CALLS = {"open", "print", "input", "exec", "eval", "__import__", "hash", "id"}
 
 
@@ -44,6 +54,8 @@ def test_imports_nothing_impure(path: Path) -> None:
             assert node.level == 0, "relative import"
             assert node.module, "relative import"
             modules = [node.module]
+            if node.module in PACKAGES:
+                modules = [f"{node.module}.{alias.name}" for alias in node.names]
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
             assert node.func.id not in BANNED_CALLS, f"line {node.lineno}"
         for module in modules:

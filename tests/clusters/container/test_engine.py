@@ -156,5 +156,7 @@ def test_compose_is_not_waited_for_without_end(tmp_path: Path, monkeypatch: pyte
     pretend(tmp_path, "docker", "exec sleep 1000")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setattr("crosswind.clusters.container.compose_command.ANSWERS_WITHIN_S", 0.3)
-    with pytest.raises(ClusterError, match=r"`docker compose .* create` did not end within 0\.3 s"):
+    with pytest.raises(
+        ClusterError, match=r"`docker compose .* create --no-build` did not end within 0\.3 s"
+    ):
         asyncio.run(compose.create("crosswind-9", {}, realtime=False))
