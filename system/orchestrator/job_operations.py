@@ -74,7 +74,8 @@ class JobOperations:
 
     async def _submit(self, job: str, job_records: Sequence[int], arguments: dict[str, str]) -> None:
         """Upload the records as lines of one object, and submit a job with a split for every few of them."""
-        key = f"inputs/{job}"
+        # A run may attach to a cluster whose bucket has the user's objects, so the key stays in our own folder.
+        key = f"uploads/workload/{job}"
         lines = [f"{record}\n".encode() for record in job_records]
         await self._use_store(lambda: self._bucket.write(key, io.BytesIO(b"".join(lines))))
 
