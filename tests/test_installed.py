@@ -48,6 +48,11 @@ WORK = {
     "fault": [("pause --process {pid} --for 0.2s", 0, "resumed")],
     "disk": [("mount data", 0, "can lose power"), ("off data", 0, ""), ("unmount data", 0, "")],
     "shell": [("--system=mydb.py -- cat /etc/hosts", 0, "node-1")],
+    # A cluster needs the extra s3, so without it the command can only say that. tests/harness/by_hand runs one.
+    "cluster": [
+        ("status --cluster data", 64, "crosswind cluster up"),
+        *([] if find_spec("boto3") else [("up --cluster new", 64, "pip install")]),
+    ],
     "sweep": [("--seeds 3 --seed 1", 0, "3 ")],
     "replay": [("{failed}", 1, "same")],
     "mutants": [("--mutant local-reads --repeats 1 --client-repeats 1 --seed 1", 0, "local-reads")],

@@ -318,3 +318,15 @@ def test_a_users_placement_decides_and_its_errors_stop_no_job(tmp_path):
     assert leader.take(FAR) is not None
     with pytest.raises(ValueError, match="no function other"):
         placement.parse(f"{tmp_path}/mine.py:other")
+
+
+def test_the_log_is_behind_only_while_an_entry_has_waited_too_long():
+    dispatcher = Dispatcher(JobSettings())
+    dispatcher.note_log(applied_index=3, last_index=500, now_s=10.0)
+    assert not dispatcher.is_log_behind(10.1)
+
+    dispatcher.note_log(applied_index=499, last_index=900, now_s=11.0)
+    assert dispatcher.is_log_behind(11.0)
+
+    dispatcher.note_log(applied_index=500, last_index=900, now_s=11.1)
+    assert not dispatcher.is_log_behind(11.1)
