@@ -15,11 +15,16 @@ CLOCK_TOLERANCE_NS = 100_000_000
 
 
 class Period(NamedTuple):
-    """A time in which a fault was active. nodes: those that it hit, if they are known"""
+    """A time in which a fault was active.
+
+    nodes:       those that it hit, if they are known
+    injected_ns: when its injection had ended, if that is known. Before then, it may not have been in effect yet
+    """
 
     from_ns: float
     until_ns: float
     nodes: tuple[str, ...] = ()
+    injected_ns: int | None = None
 
 
 class Execution(NamedTuple):
@@ -52,7 +57,7 @@ def fault_periods(history: History) -> list[Period]:
     if imported_faults is not None:
         return [Period(fault["from_ns"], _or_never(fault["until_ns"])) for fault in imported_faults]
     return [
-        Period(fault.inject_ns, _or_never(fault.heal_ns), fault.nodes)
+        Period(fault.inject_ns, _or_never(fault.heal_ns), fault.nodes, fault.injected_ns)
         for fault in history.faults()
         if fault.took_effect
     ]
@@ -78,9 +83,7 @@ def exposure_of(jobs: Sequence[Job], faults: Sequence[Period]) -> Exposure:
         job_executions = executions(job, faults)
         for number, fault in enumerate(faults):
             workers = [
-                execution.attempt["worker"]
-                for execution in job_executions
-                if execution.from_ns <= fault.until_ns and execution.until_ns >= fault.from_ns
+                execution.attempt["worker"] for execution in job_executions if _was_met(execution, fault)
             ]
             is_met = bool(workers) if by_attempts else _was_seen_running(job, fault)
             if is_met:
@@ -136,6 +139,15 @@ def _interrupted_ns(job: Job, attempt: Attempt, started_ns: int, faults: Sequenc
         if attempt["worker"] in fault.nodes and started_ns <= fault.from_ns <= over_ns
     ]
     return min(hits, default=started_ns)
+
+
+def _was_met(execution: Execution, fault: Period) -> bool:
+    """Return whether an attempt ran while a fault was in effect."""
+    in_effect_ns = fault.from_ns
+    # An attempt that came to its end during the injection may have escaped the fault.
+    if execution.attempt["ended_ns"] is not None and fault.injected_ns is not None:
+        in_effect_ns = fault.injected_ns
+    return execution.from_ns <= fault.until_ns and execution.until_ns >= in_effect_ns
 
 
 def _was_seen_running(job: Job, fault: Period) -> bool:

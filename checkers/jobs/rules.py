@@ -98,7 +98,8 @@ def _wrong_records(job: Job) -> Iterator[Anomaly]:
                 yield _anomaly(kind, message, read, submission)
             else:
                 message = (
-                    f"{_saw(job, earlier)}, which is right, but later {_name_with_asker(read)} {difference}"
+                    f"{_name_with_asker(read)} of {job.name} {difference};"
+                    f" the earlier {_name(earlier.invoke)} was right"
                 )
                 yield _anomaly("changed-output", message, read, earlier)
 

@@ -117,6 +117,7 @@ def test_a_job_is_stuck_only_if_its_time_was_free_of_faults(heal_ms, expected):
         ([state(45, "running")], "yes", "states"),
         ([state(10, "running"), state(80, "running")], "yes", "states"),
         ([attempts(10, 45)], "yes", "attempts"),
+        ([attempts(10, 40)], "vacuous", "attempts"),
         ([attempts(-500, 45)], "vacuous", "states"),
         ([attempts(10, None)], "yes", "attempts"),
         ([attempts(10, None, "w2")], "vacuous", "attempts"),
