@@ -45,7 +45,7 @@ def jobs(history: History) -> Verdict:
     if had_faults and not exposure.faults:
         vacuous.append(_why_unexposed(exposure))
 
-    unknown = []
+    unknown: list[str] = []
     if any(map(_exists, submitted)):
         unknown += _no_longer_working(submitted)
         unknown += _unaccounted(submitted)
