@@ -269,9 +269,10 @@ def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, 
     # `--initial null` is parsed to _NULL, because None means that the option was not given. Only a model that starts at
     # null anyway accepts this value, so the argument can be dropped.
     if arguments["initial"] is _NULL:
-        starts_at_null = (
-            model in _MODELS_STARTING_AT_NULL if isinstance(model, str) else model.initial is None
-        )
+        if isinstance(model, str):
+            starts_at_null = model in _MODELS_STARTING_AT_NULL
+        else:
+            starts_at_null = model.initial is None
         if not starts_at_null:
             raise OptionError(
                 f"--initial null: {judge_of(model).name} cannot have null as its initial state; give another value"

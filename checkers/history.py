@@ -298,8 +298,9 @@ def _window(step: int, stages: dict[tuple[str, str], Op]) -> FaultWindow:
     if healed is not None and healed.error is None and (healed_nodes or not affected_nodes):
         healed_ns = healed.time_ns
 
-    # The report of the heal takes precedence, because some faults can be proven only at their end.
-    # `reports[0]` is therefore the latest report. It exists whenever the injection has ended.
+    # The injection and the heal each report the fault's effect in the value of their completion. The heal's report
+    # comes first in this list and takes precedence, because some faults can be proven only at their end.
+    # The list is not empty if the injection has ended.
     reports = [op.value for op in (healed, injected) if op is not None]
     return FaultWindow(
         step=step,

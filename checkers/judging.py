@@ -316,7 +316,8 @@ def _is_wrong_with_any(
 
     Return False if there are too many combinations of arguments to try.
     """
-    # An argument matters only if some operation has seen it. All other arguments act alike, so one stands for them all.
+    # The candidates for a missing argument are the values that some operation has returned. All values that were never
+    # returned would give the same verdict, so a single made-up value stands for all of them.
     seen_values = {}
     for call in history.calls():
         for value in _values_in(call.completion):
@@ -484,7 +485,8 @@ def _judge_linearizability(model: Model, history: History, request: Request) -> 
     if verdict.certificate is None or not has_initial:
         return verdict
 
-    # The added operations have negative indices, and do not belong in the certificate.
+    # The operations that `begun` has added to set up the initial state have negative indices. They are not part of the
+    # user's history, so they are removed from the certificate.
     orders = {}
     for key, order in verdict.certificate.items():
         orders[key] = tuple(index for index in order if index >= 0)

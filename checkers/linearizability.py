@@ -105,7 +105,8 @@ def linearizable(
 
     invalid = [result for result in results if result.decision.validity is Validity.NO]
     if len(invalid) > _MAX_CORES:
-        # A report begins with the violations that showed first, so those get the minimized counterexamples.
+        # Only _MAX_CORES counterexamples are minimized. A report begins with the earliest violations, so we sort the
+        # invalid objects by the time of their violation, and minimize the counterexamples of the first few.
         sort_budget_s = min(_MAX_SORT_S, limits.left_s() / 4)
         invalid = _earliest_first(invalid, sort_budget_s / len(invalid))
 
@@ -115,8 +116,10 @@ def linearizable(
     for number, result in enumerate(invalid):
         # The counterexample (a "core") is a subset of the operations that is not linearizable by itself. A second
         # algorithm checks it. If that algorithm finds an order after all, the verdict is unknown instead of no.
-        minimizes = number < _MAX_CORES and limits.left_s() > 0
-        counterexample = _core(result.model, result.operations, result.decision, limits, small=minimizes)
+        should_minimize = number < _MAX_CORES and limits.left_s() > 0
+        counterexample = _core(
+            result.model, result.operations, result.decision, limits, small=should_minimize
+        )
         if counterexample.refuted:
             reason = f"a second judge, {counterexample.checked_by}, finds an order after all"
             unknown.append(_with_key(result.key, reason))
@@ -251,7 +254,8 @@ def starting_at(model: Model, initial: Any) -> Model:
     state = frozen(initial)
     if model.name == "set":
         state = frozenset(cast("tuple[Hashable, ...]", state))
-    # In Python, True equals 1. A Typed state keeps such values apart, so it never counts as the model's own state.
+    # If the given state is the model's own initial state, the model needs no change. But in Python, True equals 1.
+    # `frozen` marks such values as Typed to keep them apart, so a Typed state never counts as the model's own state.
     if state == model.initial and not isinstance(state, Typed):
         return model
     # Of the model's own algorithms, only `zones` can start from another state.
@@ -293,7 +297,8 @@ def _earliest_first(invalid: Sequence[_ObjectResult], each_s: float) -> list[_Ob
 
     A verdict reports only the first few objects, so only those are sorted exactly. The others follow at the end.
     """
-    # Some spare objects are sorted too, because a second algorithm may refute up to _MAX_CORES of the violations.
+    # The verdict names ANOMALIES_NAMED violations. We sort _MAX_CORES more than that, because the second algorithm may
+    # refute up to _MAX_CORES violations, and the next violations then take their places.
     needed_count = ANOMALIES_NAMED + _MAX_CORES
     # (time at which it became invalid, index in `invalid`), sorted.
     violation_times: list[tuple[float, int]] = []

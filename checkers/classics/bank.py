@@ -245,7 +245,8 @@ def _missing_accounts(calls: list[Call]) -> Iterator[Anomaly]:
     for call in calls:
         if call.completion is None:
             continue
-        # SqlClient never deletes an account. If its transfer has missed one, the stored error names that account.
+        # SqlClient never deletes an account. If a transfer cannot find an account, it fails with an error that ends
+        # in NO_SINGLE_BALANCE and the account's name.
         _, _, account = str(call.completion.error).partition(NO_SINGLE_BALANCE)
         if not account or account not in first_reads:
             continue
@@ -263,7 +264,8 @@ def _warn_if_nothing_moved(reads: list[_Read], transfers: list[Call]) -> list[st
     """
     if not reads or any(read.balances != reads[0].balances for read in reads):
         return []
-    # Count only the transfers that ran between the first read and the last, since the reads must have shown these.
+    # Count only the transfers that ran between the first read and the last read. Only those transfers must have made a
+    # difference between the reads.
     transfer_count = sum(
         precedes(reads[0].invoke, invoke) and precedes(completion, reads[-1].invoke)
         for invoke, completion in acknowledged(transfers, "transfer")

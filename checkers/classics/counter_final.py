@@ -39,7 +39,8 @@ def counter_final(history: History) -> Verdict:
 
     anomalies = []
     unknown = []
-    # All reads after the last change have the same possible sums, so each of their values is explained only once.
+    # A read is settled if it started after the last change. All settled reads have the same possible sums, so the
+    # result of `_explain` is cached for them, by the value that they returned.
     settled_explanations: dict[int, tuple[bool | None, str]] = {}
     for read, completion in reads:
         value = whole_number(completion)
@@ -133,8 +134,8 @@ def _is_subset_sum(target: int, amounts: Sequence[int]) -> bool | None:
     if target in (0, sum(amounts)):
         return True
 
-    # Reduce the problem to positive amounts. Assume that all negative amounts are chosen, and take them off the target.
-    # Dropping one of them again, such as -3, then has the same effect as choosing the amount +3.
+    # Reduce the problem to positive amounts. We start with all negative amounts chosen, and subtract their sum from
+    # the target. Deciding not to choose the amount -3 after all then has the same effect as choosing an amount +3.
     target -= sum(amount for amount in amounts if amount < 0)
     # Every sum is a multiple of the amounts' greatest common divisor, so count in that unit to keep the numbers small.
     unit = gcd(*amounts)
@@ -144,8 +145,8 @@ def _is_subset_sum(target: int, amounts: Sequence[int]) -> bool | None:
 
     # Merge equal amounts to save steps. Ten amounts of 1 become the bundles 1, 2, 4 and 3, which give the same sums.
     bundles = []
-    for size, remaining in Counter(map(abs, amounts)).items():
-        bundles += [size // unit * part for part in _doubling_parts(remaining)]
+    for size, occurrences in Counter(map(abs, amounts)).items():
+        bundles += [size // unit * part for part in _doubling_parts(occurrences)]
 
     if sum(bundles) * len(bundles) <= _MAX_TABLE_WORK:
         # Bit n of this integer says whether n is a possible sum.

@@ -67,8 +67,8 @@ def latency(history: History, *, bound_ms: float, share: float = 0.99) -> Verdic
     functions = sorted({call.invoke.f for call in calls if call.type != "fail"})
     for f in functions:
         calls_of_f = [call for call in calls if call.invoke.f == f and call.type != "fail"]
-        # The true quantile is between two bounds. The lower one assumes that each crashed operation was answered
-        # just when its client gave up, and the upper one that it was never answered.
+        # The true quantile is between two bounds. The lower bound assumes that each crashed operation was answered
+        # just when its client gave up. The upper bound assumes that no crashed operation was ever answered.
         at_least_ms = _quantile_ms(calls_of_f, share, lambda call: _took_ns(call, end_ns))
         at_most_ms = _quantile_ms(
             calls_of_f, share, lambda call: _took_ns(call, end_ns) if call.type == "ok" else math.inf

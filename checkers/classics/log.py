@@ -70,7 +70,8 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
 
     # Collect what was sent to each log, and what was polled from it.
     logs: dict[str, _Log] = {}
-    # These are needed first, because a crashed send counts as stored if one of its records was polled.
+    # The polled values are needed before the sends are read, because a crashed send counts as stored if one of its
+    # records was polled.
     polled_values = _polled_values(history)
     for call in history.calls():
         _read_sends(logs, call, polled_values)
@@ -290,7 +291,8 @@ class _Log:
         ]
         if not polled_ids:
             return
-        # The polled record that was sent last overtakes the most others, so it is the only one to compare with.
+        # A record that was acknowledged before any polled record was sent was also acknowledged before the last of
+        # those sends. So it is enough to compare each record with the polled record that was sent last.
         last_sent_id = max(polled_ids, key=lambda value_id: order(self.sent[value_id]))
         later_send = self.sent[last_sent_id]
         poll = self.polled[last_sent_id]
@@ -420,14 +422,14 @@ class _Log:
                 continue
 
             if previous_op.f == "assign":
-                earlier = f"{named(previous_op)} had asked for offset {previous_offset + 1}"
+                position_before_gap = f"{named(previous_op)} had asked for offset {previous_offset + 1}"
             elif previous_op is op:
-                earlier = f"offset {previous_offset}"
+                position_before_gap = f"offset {previous_offset}"
             else:
-                earlier = f"offset {previous_offset} of {named(previous_op)}"
+                position_before_gap = f"offset {previous_offset} of {named(previous_op)}"
             message = (
-                f"{named(op)} went on at offset {offset} after {earlier}, without offset {skipped_offset}, which"
-                f" {named(other_poll)} returned"
+                f"{named(op)} went on at offset {offset} after {position_before_gap},"
+                f" without offset {skipped_offset}, which {named(other_poll)} returned"
             )
             yield self._anomaly("skipped", message, previous_op, other_poll, op)
 
@@ -505,8 +507,8 @@ def _read_polls(
         group = groups.of(process)
         if call.invoke.f in _RECORD_FUNCTIONS and group is not None:
             member_calls.append((group, call))
-        # Subscribers that compete for single records each get only some of them, so gaps are normal. If records may
-        # also be redelivered, an old one can come after a newer one.
+        # If subscribers compete for single records, each subscriber gets only some of the records, so gaps are normal.
+        # If records may also be redelivered, an old record can arrive after a newer record.
         competes = groups.compete and process in subscribers
         in_order = not (competes and groups.may_redeliver)
         for poll in _polls(call):
@@ -640,8 +642,8 @@ def _acknowledged_sends(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
     """Yield the key, value and offset of each record that an acknowledged call sent. Raises HistoryError."""
     completion = call.completion
     assert completion is not None  # The call is acknowledged.
-    # Some clients put the records only in the completion. The invocation then has no value, or a copy of the
-    # completion's, and there is nothing to compare the completion with.
+    # The completion must report only records that the invocation asked to send. Some clients, however, put the records
+    # only in the completion. Their invocation has no value, or a copy of the completion's value, so we skip the check.
     invocation_has_records = call.invoke.value not in (None, completion.value)
     requested_sends = None
     if invocation_has_records:

@@ -84,8 +84,9 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
         if end is not None:
             returns.append((end, number))
     moment_count = len(returns) + 1
-    # The 1 is the number of nodes for each transaction. One is enough, since only the order of the commits matters.
-    graph = Graph(len(calls), 1, moment_count)
+    # Only the order of the commits matters, so a transaction needs no separate node for its start.
+    nodes_per_transaction = 1
+    graph = Graph(len(calls), nodes_per_transaction, moment_count)
 
     # A sender commits before its poller.
     for record_number, record in enumerate(polled):
@@ -93,8 +94,9 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
         poller = numbers[record.poller.invoke.index]
         graph.link(sender, poller, Precedence(sender, poller, WR, read=record_number))
 
-    # Real time is a chain of further nodes, the moments. Each return leads to a new moment, and each moment leads to
-    # the transactions that are invoked before the next one. `graph.moment` is the first node of the chain.
+    # Real time is a chain of further nodes, which we call moments. `graph.moment` is the first node of the chain.
+    # A transaction that returns gets an edge to a new moment, and a transaction that is invoked gets an edge from the
+    # latest moment. So the chain leads from A to B exactly if A returned before B was invoked.
     moment = graph.moment
     for op, number in sorted(invocations + returns, key=lambda event: order(event[0])):
         if op.type == "invoke":

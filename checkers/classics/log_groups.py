@@ -189,8 +189,9 @@ class Groups:
         if unused_crashes:
             previous_offsets = {later.offset: earlier.offset for earlier, later in pairwise(records)}
         # If members compete for single records, the records of one crashed poll need not be consecutive, so one crash
-        # can explain several skips. These two variables describe the crash that was used last, and stay None if members
-        # do not compete. The second is the later of the crash and the end of the poll that followed its first skip.
+        # can explain several skips. The next two variables describe the crashed poll that was used last, and stay None
+        # if members do not compete. `crashed_at` is the end of that poll. `taking_turns_until` is the end of the poll
+        # that followed the first skip which the crash explained, or `crashed_at` if that is later.
         crashed_at: Op | None = None
         taking_turns_until: Op | None = None
 
@@ -286,7 +287,8 @@ def _find_skips(group: _Group, key: str, records: Sequence[_PolledRecord]) -> tu
 
 def _reordered(label: str, received: dict[int, list[Call]], maybe_received: set[int]) -> Iterator[Anomaly]:
     """Yield an anomaly for each record whose first poll started after the group had received a later record."""
-    # Among the polls of higher offsets, the one that ended first, and its offset.
+    # The loop goes from the highest offset down. Among the polls that received a higher offset than the current one,
+    # `earliest_poll` is the poll that ended first, and `earliest_offset` is the offset that it received.
     earliest_poll: Call | None = None
     earliest_offset = 0
     for offset, calls in sorted(received.items(), reverse=True):

@@ -218,13 +218,13 @@ def _classify(
     """
     if known_since is None:
         return _Fate(element, "never-read", None, None, None)
-    # A read may lack the element unless it started after the element was known. Only such a later read has missed it.
+    # A read has missed the element only if it started after the element was known. An earlier read may rightly lack it.
     missed = absent if absent is not None and precedes(known_since, absent.invoke) else None
 
     # The element's latency is measured until the start of the read `latency_end`.
     if missed is not None and missed is reads[-1]:
-        # The last read lacks the element. For the report, find the first read of those that lack it for good: the first
-        # that started after the element was known, and after the last read that shows it had started.
+        # The last read lacks the element, so the element is lost. The report names the read at which it disappeared.
+        # That is the first read to start after both `known_since` and the start of the last read that shows it.
         outcome = "lost"
         last_present_order = max(order(known_since), order(shown.invoke)) if shown else order(known_since)
         missed = reads[bisect_right(reads, last_present_order, key=lambda read: order(read.invoke))]

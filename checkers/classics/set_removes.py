@@ -66,7 +66,7 @@ def removed_elements(history: History, *, linearizable: bool) -> Removed:
     final_indices = marked(history)
     final_reads = [read for read in reads if read.invoke.index in final_indices]
     last_read = reads[-1].invoke
-    # These reads must not be stale.
+    # The final reads and the last read must be fresh, even if the set allows other reads to be stale.
     fresh_indices = final_indices | {last_read.index}
     reads_by_element: defaultdict[Hashable, list[_Read]] = defaultdict(list)
     for read in reads:
@@ -167,8 +167,8 @@ def _missed(
     if not proofs:
         return
     present_from = min(proofs, key=order)
-    # The element was in the set at least until its remove began. If a later read shows it, it was there until that read
-    # began, because an element is added only once and so cannot have left the set and come back.
+    # The element was in the set at least until its remove began. If a later read shows the element, then the element
+    # stayed until that read began. It cannot have left the set and come back, because it is added only once.
     present_until = max([remove, *(read.invoke for read in showing_reads)], key=order)
 
     showing_indices = {read.invoke.index for read in showing_reads}

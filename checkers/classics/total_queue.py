@@ -76,7 +76,8 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
         due_count += due_times
         if due_times > len(element.dequeues):
             lost_times[key] = due_times - len(element.dequeues)
-        unchecked_count += max(0, len(element.acknowledged) - max(due_times, len(element.dequeues)))
+        checked_times = max(due_times, len(element.dequeues))
+        unchecked_count += max(0, len(element.acknowledged) - checked_times)
     lost_count = sum(lost_times.values())
 
     # A call that crashed may have removed elements, if it began before the queue was last found empty.
@@ -88,8 +89,8 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
         call.invoke.f == "drain" and not _is_partial_drain(call) for call in early_crashes
     )
     must_redeliver = at_least_once and not auto_ack
-    # The takers are the crashed calls, each of which can explain one missing element. A queue that must redeliver
-    # would have delivered their elements again, so there they explain nothing.
+    # A taker is a crashed call that may have removed an element, and so can explain one missing element. A queue that
+    # must redeliver has no takers, because it would have delivered such an element again.
     takers = [] if must_redeliver else [call.invoke for call in early_crashes]
 
     anomalies: list[Anomaly] = []

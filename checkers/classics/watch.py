@@ -76,8 +76,12 @@ def watch(history: History) -> Verdict:
 
     anomalies = [*log.anomalies, *_against_real_time(log)]
     for call, batch in batches:
-        # Skipped events can be found only in a batch that is in order.
-        anomalies += _disorder(call, batch) or _skipped(log, call, batch)
+        disorder = _disorder(call, batch)
+        if disorder:
+            anomalies += disorder
+        else:
+            # Skipped events can be found only in a batch that is in order.
+            anomalies += _skipped(log, call, batch)
     unknown = []
     for call, poll_batches in polls:
         for finding in _silences(log, call, poll_batches):
@@ -244,8 +248,8 @@ def _silences(log: _Log, call: Call, batches: Sequence[dict[str, Any]]) -> Itera
             # No second subscription was tried, so the system may only have been slow.
             yield message
         elif next_batch["events"] or "compacted" in next_batch:
-            # The event was available, so the first subscription had stalled. If the new subscription was silent too,
-            # this batch proves nothing, and the next one is judged in its turn.
+            # The new subscription got an answer, so the first subscription had stalled. (If the new subscription was
+            # silent too, nothing is reported here. The next round of the loop judges that second silence.)
             yield _anomaly(
                 "stalled-watch", f"{message}; a new subscription there was served", due_event.call, call
             )

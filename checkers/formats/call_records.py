@@ -173,7 +173,8 @@ def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
     common_fields["f"] = f
 
     # An operation that never returned has no return time, a huge one, or the placeholder 0 or -1.
-    if return_time is None or return_time >= LATEST or (return_time in (0, -1) and return_time < call_time):
+    is_placeholder = return_time in (0, -1) and return_time < call_time
+    if return_time is None or return_time >= LATEST or is_placeholder:
         return_time = call_time
         outcome = {"type": "info"}
     elif return_time < call_time:
@@ -205,7 +206,8 @@ def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
         return {"type": "ok", "value": None}
     kind = _STATUS[plain(status)]
     has_error = bool(error) and plain(error) != "ok"
-    # An error does not prove that the operation had no effect. So it is an "info" unless its status says "fail".
+    # An error does not prove that the operation had no effect. So an operation with an error has an unknown outcome
+    # ("info"), unless its status says "fail".
     if kind != "ok" or _flag(answer, "unknown") or has_error:
         return {"type": "fail" if kind == "fail" else "info", "error": error}
 

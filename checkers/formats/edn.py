@@ -157,8 +157,9 @@ class Edn:
                     first_token_number = opener_number
                     items, opener, opener_number = stack.pop()
 
-                    # A deeper collection becomes an item of its parent. One at `yield_depth` is yielded instead, so at
-                    # that depth `items` must stay empty, and so must the outer vector.
+                    # A collection that is deeper than `yield_depth` becomes an item of its parent. A collection at
+                    # `yield_depth` is yielded instead. So its parent, the outer vector or the top level, never gets
+                    # an item unless the file has a stray value.
                     depth = len(stack)
                     if depth > yield_depth:
                         items.append(collection)

@@ -198,7 +198,7 @@ def _history_of_op_maps(
     # The fact "lines_back" describes lines whose times go backwards. Its message must say which field was the time.
     if clock_field is not None and "lines_back" in history.facts:
         history.facts["lines_back"]["first"] += f" (times are taken from the field {shown(clock_field)})"
-    # The clock's field and Jepsen's mark for final reads have been used, so they are not reported.
+    # The field with the times and Jepsen's mark for final reads have been read, so they do not count as unused.
     unused_fields -= {clock_field, "final?"}
     if unused_fields:
         history.facts["unused_fields"] = sorted(map(str, unused_fields))
@@ -271,7 +271,8 @@ class _Operations:
             nemesis_rows = list(compress(position, map(nemesis_names.__contains__, process_names)))
             self.nemesis = [(row, OpMap(*(column[row] for column in maps))) for row in nemesis_rows]
             position = array("I", position)
-            # Unused columns share one list, from which the rows must be removed only once.
+            # The columns of fields that the file never uses are all the same list object. We tell the lists apart by
+            # `id`, so that the rows are removed from that list only once.
             distinct_columns = {id(column): column for column in (position, *maps)}
             for column in distinct_columns.values():
                 _remove_rows(column, nemesis_rows)
@@ -446,7 +447,8 @@ class _Operations:
             )
         self.f[row] = self.f[invocation_row]
         if value is ABSENT:
-            # A success without a value repeats its invocation's, as a write does. Other outcomes have no result.
+            # A successful completion without a value gets the value of its invocation, as is usual for a write.
+            # A failure or an info has no result.
             self.value[row] = self.value[invocation_row] if kind == "ok" else None
 
 
@@ -656,7 +658,8 @@ def _changes_what_came_before(types: Sequence[str], times: Sequence[int]) -> boo
 
     Only such a difference from the order of the lines can change a verdict.
     """
-    # For each row: how many operations have ended before it, in the order of time. An info ends nothing.
+    # For each row: how many operations have ended before that row, in the order of time. An info does not count as an
+    # end, because its operation may still be running.
     ended_by_time = [0] * len(types)
     ended_count = 0
     for row in sorted(range(len(types)), key=times.__getitem__):

@@ -43,7 +43,8 @@ def faults(ops: Iterable[NemesisOp]) -> list[dict[str, Any]]:
         partners = [fault for fault in active_faults if fault["f"] == _PARTNERS.get(f)]
 
         if action in _ENDS or partners:
-            # The operation ends its partners, or else the faults with its target, or else all faults.
+            # The operation ends the faults that _PARTNERS gives for it. If none of those is active, it ends the faults
+            # that have the same target, and if there are none of those either, it ends all active faults.
             same_target = [fault for fault in active_faults if fault["f"].partition("-")[2] == target]
             for fault in partners or same_target or active_faults:
                 fault["until_ns"] = times[0]

@@ -219,7 +219,7 @@ def edn_op_maps(pieces: Iterable[str], *, share: bool) -> Iterator[Columns]:
     if closer:
         piece = piece[1:]
 
-    # Each piece is read only when another follows, because the closing bracket must be removed from the last one.
+    # The loop stays one piece behind, so that the last piece is left over. Its closing bracket must be removed first.
     for next_piece in remaining:
         yield reader.read(piece)
         piece = next_piece
@@ -285,30 +285,34 @@ class _Reader:
             self._parse_and_learn(first_line)
 
         # A shape is a regular expression for lines with one sequence of keys. Match all lines against the most
-        # frequent shape. `texts` then has, for each field, its text on every line. `unmatched` has None for each line
-        # that fits, and the line itself for each that does not.
+        # frequent shape. `texts` then has, for each field, its text on every line. `misfits` has one entry for each
+        # line that was tried: None if the line fits the shape, and otherwise the line itself.
         usual_shape, *rarer_shapes = sorted(self._shapes.values(), key=lambda shape: -shape.matched)
-        texts, unmatched = usual_shape.find(piece)
-        row_count = len(unmatched)
-        unmatched_rows = list(compress(range(row_count), unmatched))
+        texts, misfits = usual_shape.find(piece)
+        row_count = len(misfits)
 
-        # Match the remaining lines against each other shape, and fill in their rows. After each round, `unmatched` has
-        # an entry only for the lines that this round has tried, and `unmatched_rows` has the rows of those still left.
+        # These two lists are parallel: the lines that no shape has matched so far, and the row of each.
+        unmatched_lines = list(filter(None, misfits))
+        unmatched_rows = list(compress(range(row_count), misfits))
+
+        # Match the remaining lines against each other shape, and fill in their rows.
         for shape in rarer_shapes:
             if not unmatched_rows:
                 break
-            shape_texts, unmatched = shape.find("\n".join(filter(None, unmatched)))
+            shape_texts, misfits = shape.find("\n".join(unmatched_lines))
             for field, field_texts in shape_texts.items():
                 if not texts.get(field):
                     texts[field] = [None] * row_count
                 column = texts[field]
                 for row, text in zip(unmatched_rows, field_texts, strict=True):
                     column[row] = text
-            unmatched_rows = list(compress(unmatched_rows, unmatched))
+            unmatched_lines = list(filter(None, misfits))
+            unmatched_rows = list(compress(unmatched_rows, misfits))
+
         columns = [self._column(field, texts, row_count) for field in OpMap._fields]
 
         # The full parser reads the lines that fit no shape.
-        for row, line in zip(unmatched_rows, filter(None, unmatched), strict=True):
+        for row, line in zip(unmatched_rows, unmatched_lines, strict=True):
             for column, value in zip(columns, self._parse_and_learn(line), strict=True):
                 column[row] = value
         return columns
@@ -410,7 +414,8 @@ def _parsed_as_json(texts: Sequence[str]) -> list[Any]:
 
     has_vectors = b"[" in text
     if has_vectors:
-        # The rewriting would also change text inside strings. Between quotes, every second part is a string's content.
+        # The rewriting would also change text inside strings, so check that it finds nothing to change there.
+        # If the text is split at its quotes, every second part is the content of a string.
         string_contents = b"".join(text.split(b'"')[1::2])
         if _CHANGED_BY_REWRITING.search(string_contents):
             raise ValueError("a string contains a space or a colon")

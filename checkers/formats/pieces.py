@@ -37,7 +37,7 @@ def joined(
                 # A value is not an integer, so the column becomes a list from now on.
                 columns[index] = columns[index].tolist()
             elif index in optional and not columns[index]:
-                # An optional column stays empty until it gets its first value.
+                # An optional column stays empty until a piece has a value for it. Then all earlier rows get None.
                 if values.count(None) == len(values):
                     continue
                 earlier_row_count = len(columns[0]) - len(values)  # The first column has this piece already.

@@ -127,7 +127,7 @@ def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> Hist
         """Give up, so that the caller reads the file as a whole and can say where the error is."""
         raise ValueError("only the whole text tells where an element is")
 
-    # A JSON array need not have line breaks, so it is cut anywhere.
+    # A JSON array need not have line breaks, so its pieces may end in the middle of a line.
     beginning = next(_pieces(path, lines=False), b"").decode(errors="replace")
     is_json_array = beginning.lstrip().startswith("[") and _JSON_OBJECT.match(beginning)
     if format in (None, "jepsen-json") and is_json_array:

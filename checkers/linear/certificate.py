@@ -14,7 +14,8 @@ def verify(model: Model, operations: Sequence[Operation], order: Sequence[int]) 
     It respects the real-time order, and the model allows each of its steps, starting from the initial state.
     """
     has_taken_effect = [False] * len(operations)
-    # Of the operations so far, this one was invoked last. Real time is violated if a later one returned before that.
+    # Among the operations that the loop has passed, `last_invoked` has the latest invocation. The order violates real
+    # time if an operation further on had returned before that invocation.
     last_invoked: Operation | None = None
     state = model.initial
     step = model.step

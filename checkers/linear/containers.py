@@ -144,9 +144,9 @@ def empty_moments(
     moments = []
     for position in empties:
         operation = operations[position]
-        # A value is stored throughout each interval. So if the operation was invoked within one, the container can be
-        # empty only at the end of that interval.
-        interval = bisect_right(starts, operation.invoked) - 1  # the last that began by then, or -1
+        # Throughout each interval, the container holds some value. So if the operation was invoked within an interval,
+        # the container can be empty no earlier than at the end of that interval.
+        interval = bisect_right(starts, operation.invoked) - 1  # the last interval that had begun, or -1
         moment = max(operation.invoked, ends[interval]) if interval >= 0 else operation.invoked
         if moment > operation.returned:
             # The container was never empty during the operation. Blame it, and the values that were stored meanwhile.
@@ -222,24 +222,24 @@ def decide(
     if none_happened.validity is Validity.YES or not crashed_takes or not left:
         return none_happened
 
-    # Leaving values out keeps a valid history valid. So if it is invalid even without the values that are left, no
-    # crashed take can help.
+    # A valid history stays valid if values are removed from it. So if the history is invalid even without the values
+    # that were never taken, it makes no difference what the crashed takes did to those values.
     without_left = judge(operations, taken, empties)
     if without_left.validity is Validity.NO:
         return without_left
 
     # Match the crashed takes, earliest first, with the values that must go, most urgent first. If a value gets no take
     # that was invoked by its deadline, there are too few crashed takes. Below, `i` is an index into `left`.
-    due = deadlines(operations, taken, left, empties)
+    deadline_of = deadlines(operations, taken, left, empties)
     crashed_takes = sorted(crashed_takes, key=lambda take: operations[take].invoked)
-    must_go = sorted((i for i, rank in enumerate(due) if rank < NEVER), key=lambda i: due[i])
+    must_go = sorted((i for i, rank in enumerate(deadline_of) if rank < NEVER), key=lambda i: deadline_of[i])
     for nth, i in enumerate(must_go):
-        if nth >= len(crashed_takes) or operations[crashed_takes[nth]].invoked > due[i]:
-            culprits = _invoked_before(operations, found, due[i])
+        if nth >= len(crashed_takes) or operations[crashed_takes[nth]].invoked > deadline_of[i]:
+            culprits = _invoked_before(operations, found, deadline_of[i])
             return no(algorithm, "left-too-long", culprits)
 
-    # First let crashed takes remove only the values that must go, and then as many values as they can. A value that
-    # gets no crashed take remains.
+    # Try two cases. In the first, the crashed takes remove only the values that must go. In the second, they remove as
+    # many values as they can. A value that gets no crashed take remains in the container.
     all_left = set(range(len(left)))
     may_stay = sorted(all_left - set(must_go), key=lambda i: left[i].put_returned)
     for candidates in (must_go, [*must_go, *may_stay]):

@@ -204,13 +204,15 @@ class _Shrinker:
         if invalid_index < 0 or not self._is_invalid_by(returns[invalid_index]):
             return None
         while invalid_index - valid_index > 1 and self._limits.left_s() > self._reserved_s:
-            # A guess saves steps if it is right. If none is left, or it is out of range, take the middle.
+            # The guesses from the hint are tried first, because a correct guess saves steps. If no guess is left, or
+            # the next guess is outside the remaining range, bisect as usual.
             guess = next(guesses, -1)
-            middle = guess if valid_index < guess < invalid_index else (valid_index + invalid_index) // 2
-            if self._is_invalid_by(returns[middle]):
-                invalid_index = middle
+            is_guess_in_range = valid_index < guess < invalid_index
+            tried_index = guess if is_guess_in_range else (valid_index + invalid_index) // 2
+            if self._is_invalid_by(returns[tried_index]):
+                invalid_index = tried_index
             else:
-                valid_index = middle
+                valid_index = tried_index
         return returns[invalid_index]
 
     def _is_invalid_by(self, rank: int) -> bool:

@@ -97,7 +97,8 @@ def _advance(events: Any, operations: Any, classes: Any, values: Any, search: An
             bit = 1 << operations[op, SLOT]
             if not current[LINEARIZED] & bit:
                 value = classes[op_class, VALUE]
-                # A failed compare-and-set may depend on any value, so all that remain are counted.
+                # A remaining read or compare-and-set depends on this value if it expects the value. A failed
+                # compare-and-set (MISS) may depend on any value, so every remaining MISS counts.
                 is_still_expected = (
                     values[value, REMAINING + READ]
                     + values[value, REMAINING + CAS]
@@ -242,9 +243,9 @@ def _choices(operations: Any, classes: Any, values: Any, search: Any, current: A
         op_class = operations[op, CLASS]
         kind = classes[op_class, KIND]
         value = classes[op_class, VALUE]
-        # A compare-and-set is always tried, because the value that it expects may never come back. So is the returning
-        # write, because this is its last chance. But a write of the current value is already marked as overwritable,
-        # and can return without a step of its own.
+        # A compare-and-set is always tried, because the value that it expects may never come back. The write that
+        # returns next is always tried too, because this is its last chance to take effect. The exception is a write of
+        # the current value: it is already marked as overwritable, and can return without a step of its own.
         is_always_tried = kind == CAS or (op == returning and value != state)
         if is_always_tried or _is_useful_write(classes, values, search, current, returning_class, value, bit):
             # Of equal operations, only the one that returns first is tried. They share their kind and their value.
@@ -272,7 +273,7 @@ def _best_choice(operations: Any, classes: Any, search: Any, untried: int, retur
         is_cas = classes[op_class, KIND] == CAS
         written = classes[op_class, NEW_VALUE if is_cas else VALUE]
 
-        # Each preference outweighs all those after it.
+        # The scores are powers of two, so that each preference outweighs all the weaker preferences together.
         score = 0
         if op == returning:
             score += 4

@@ -206,7 +206,8 @@ def _reserve_counters(classes: Any, crashed: Any, search: Any) -> Any:
     # This is long enough even if each class needs a word of its own. The unused end is cut off below.
     guard_bits = np.zeros(COUNTS + 1 + crashed.size, np.int64)
     for op_class in np.nonzero(crashed)[0]:
-        # `width` counts the bits that hold the count, which are at least one, and the guard bit.
+        # The field needs enough bits for the class's number of crashed operations, and one more for the guard bit.
+        # For example, 5 crashed operations give a width of 3 + 1.
         width = 2
         while crashed[op_class] >> (width - 1):
             width += 1
@@ -281,7 +282,8 @@ def go_past(operations: Any, classes: Any, values: Any, now: Any, event: int, by
             values[value, CRASHED_CAS] += by
         return
 
-    # An invocation sets the operation's bit and a return clears it, so both are applied and undone by flipping it.
+    # An invocation sets the operation's bit in the masks, and a return clears that bit. Undoing an event does the
+    # opposite. So in all four cases it is enough to flip the bit.
     slot = operations[op, SLOT]
     now[OPERATION + slot] = op
     values[value, kind] ^= 1 << slot

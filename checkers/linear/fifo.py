@@ -98,8 +98,8 @@ def _in_order(held: Sequence[Held]) -> list[Held]:
     by_take_invoked = stack_by(take_invoked)
     by_take_returned = stack_by(take_returned)
 
-    # A value is ready once both its enqueue and its dequeue can come next. `is_half_ready` records that one of the
-    # two can, so that the value joins `ready` when the other one follows.
+    # A value is ready once its enqueue can be the next enqueue and its dequeue can be the next dequeue. When the first
+    # of these conditions is met, the value is marked in `is_half_ready`. When the second is met, it joins `ready`.
     is_half_ready = [False] * len(held)
     ready: list[int] = []
     is_ordered = [False] * len(held)
@@ -175,5 +175,6 @@ def _deadlines(
         earliest_from.append(min(earliest_from[-1], deadline))
     earliest_from.reverse()
 
-    # The limits that apply to a value are those that begin after its enqueue returned. The 0 only completes the pair.
+    # A limit applies to a value if the limit's first rank is after the return of the value's enqueue. We bisect by the
+    # first rank only; the 0 is a filler, so that the search key is a pair like the limits.
     return [earliest_from[bisect_left(limits, (value.put_returned, 0))] for value in left]

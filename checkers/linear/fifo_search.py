@@ -110,8 +110,8 @@ class _Queue:
         `put_moment` and `take_moment` are the linearization points of the latest enqueue and dequeue, as ranks.
         """
         operations = self._operations
-        # A deadline is the first return among the remaining dequeues (or enqueues). The next one to take effect,
-        # whichever that is, must do so by then.
+        # `take_deadline` is the first return among the remaining dequeues. Whichever dequeue comes next must take
+        # effect by then. `put_deadline` is the same for the enqueues.
         takes, take_deadline = self._next_candidates(self._takes, now.takes)
         puts, put_deadline = self._next_candidates(self._puts, now.puts)
 

@@ -37,8 +37,8 @@ def grow_only(operations: Sequence[Operation]) -> Decision | None:
     calls = _collect(operations)
     if calls is None:
         return None
-    # Every element that was seen must have been added. Of the reads, only the largest is checked for that: it has all
-    # elements that any read shows, unless reads are incompatible, which is checked next.
+    # Every element that was seen must have been added. Of the reads, we need to check only the largest, because the
+    # next step checks that every other read is a subset of the largest read.
     for position in [*calls.reads[-1:], *calls.lookups]:
         if not _seen_elements(operations[position]) <= calls.adds.keys():
             return no(ALGORITHM, "never-added", [position])

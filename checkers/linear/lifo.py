@@ -75,7 +75,8 @@ def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Seque
     steps = []
     for i in order.tolist():
         is_push = i < len(lasting)
-        steps.append((lasting[i if is_push else i - len(lasting)], is_push))
+        value_index = i if is_push else i - len(lasting)
+        steps.append((lasting[value_index], is_push))
     return Decision(Validity.YES, ALGORITHM, order=_complete_order(steps, held, moments))
 
 
@@ -124,8 +125,8 @@ def _deadlines(
 
     A value must be gone when a value below it on the stack is popped, or when a later pop returns empty.
     """
-    # First the deadlines from values below. A value is below another if it was pushed before it, and popped only after
-    # the other was pushed.
+    # First find the deadlines that come from the values below. Value A is below value B on the stack if A was pushed
+    # before B, and A was popped only after B was pushed. B must then be gone by the time that the pop of A returns.
     by_put_return = sorted(taken, key=lambda value: value.put_returned)
     pushed_count = 0
     # The pops of the values that were pushed before the current one. `_add_take` keeps both lists in ascending order.
@@ -150,7 +151,8 @@ def _deadlines(
     for _, returned in reversed(empty_pops):
         earliest_from.append(min(earliest_from[-1], returned))
     earliest_from.reverse()
-    # The first empty pop that applies to a value began after its push returned. The 0 only completes the pair.
+    # An empty pop applies to a value if the pop began after the value's push returned. We bisect by the invocation
+    # only; the 0 is a filler, so that the search key is a pair like the entries of `empty_pops`.
     return [
         min(deadline, earliest_from[bisect_left(empty_pops, (value.put_returned, 0))])
         for deadline, value in zip(deadlines, left, strict=True)

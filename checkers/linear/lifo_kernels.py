@@ -148,8 +148,9 @@ def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
     leaves = len(tree) // 2
     left = low + leaves
     right = high + leaves
-    # Climb from both ends of the range. An odd end has a node whose subtree lies within the range but whose
-    # parent's does not.
+    # Climb the tree from both ends of the range [left, right). If `left` is odd, it is a right child, so its parent
+    # also covers leaves outside the range, and we must examine the node itself. If `right` is odd, the same holds for
+    # the left child `right - 1`.
     while left < right:
         node = 0  # none found yet
         if left & 1:
@@ -182,7 +183,8 @@ def _cover_tree(edge_of: Any, count: int) -> Any:
     """
     leaves = _leaves(2 * count)
     cover = np.zeros((3, 2 * leaves), np.int64)  # the rows are _MIN, _MAX and _INCREMENT
-    # Enter each value's start and end, and then sum them up from left to right.
+    # Put +1 at the leaf of each value's start, and -1 at the leaf of its end. The running sum from left to right is
+    # then the number of values on the stack.
     for value in range(count):
         cover[_MIN, leaves + edge_of[value]] += 1
         cover[_MIN, leaves + edge_of[count + value]] -= 1
@@ -207,8 +209,9 @@ def _add_to_range(cover: Any, first: int, last: int, amount: int) -> None:
     leaves = cover.shape[1] // 2
     left = first + leaves
     right = last + leaves
-    # Climb from both ends, and add to the largest subtrees that lie within the range. An odd end marks such a
-    # subtree, whose parent reaches outside the range.
+    # Climb the tree from both ends of [left, right), and add to the largest subtrees that lie within the range. If
+    # `left` is odd, it is the root of such a subtree, because its parent also covers leaves outside the range.
+    # If `right` is odd, the same holds for `right - 1`.
     while left < right:
         if left & 1:
             _add(cover, left, amount)
@@ -219,7 +222,8 @@ def _add_to_range(cover: Any, first: int, last: int, amount: int) -> None:
         left //= 2
         right //= 2
 
-    # The parents of those subtrees are all ancestors of the first or the last leaf.
+    # Recompute the minimum and the maximum of every node above the changed subtrees. Each of these nodes is an ancestor
+    # of the range's first leaf or of its last leaf.
     for leaf in (first + leaves, last - 1 + leaves):
         node = leaf // 2
         while node > 0:

@@ -164,7 +164,8 @@ class Stack:
             elif not op.crashed and op.result == value:
                 change[self._last_moment[position]] -= 1
         copies = list(accumulate(change))
-        # A copy that is removed now is missing at all later moments too, so the later minimum is the limit.
+        # A copy that a crashed pop removes at one moment is missing at all later moments too. So the number of spare
+        # copies at a moment is the smallest number of copies from that moment on.
         fewest_from_then_on = list(accumulate(reversed(copies), min))
         return fewest_from_then_on[::-1]
 
@@ -198,8 +199,9 @@ class Stack:
             else:
                 yield from self._pairings(now, pop, deadline, self._pushes_of[result])
 
-        # Of the crashed pops that were invoked by the deadline, only the earliest is tried: it can do all that a later
-        # one can. Its result is unknown, so it may have removed the element of any completed push.
+        # Of the crashed pops that were invoked by the deadline, only the earliest is tried, because it can take effect
+        # whenever a later crashed pop can. Its result is unknown, so it may have removed the element of any completed
+        # push.
         crashed_pops = self._crashed_pops & ~now.done & ((2 << deadline) - 1)
         if crashed_pops:
             earliest = (crashed_pops & -crashed_pops).bit_length() - 1  # the lowest bit
@@ -237,8 +239,9 @@ class Stack:
         earlier_pushes = _positions(self._returned_pushes & ~now.done & ((1 << moment) - 1))
         top_push = next((push for push in earlier_pushes if last_moment[push] < moment), 0)
 
-        # An element that was certainly pushed before the top one is buried, and cannot be popped. That holds for each
-        # completed push that began more than the longest duration before it. `-1 << i` has all bits from i on.
+        # An element that was certainly pushed before the top push is buried, and cannot be popped. No operation takes
+        # longer than `_longest_duration`, so every completed push that began before `oldest_reachable` had returned
+        # when the top push began. The mask `-1 << i` has all bits from i on.
         oldest_reachable = max(top_push - self._longest_duration, 0)
         not_buried = (-1 << oldest_reachable) | ~self._returned_pushes
         # Keep the unused pushes that were invoked by the deadline.
@@ -331,11 +334,13 @@ class Stack:
         events: list[tuple[int, bool, int, int]] = []
         for number, move in enumerate(moves):
             if move.push != _NONE:
-                lasts = move.pushed < move.popped
-                events.append((move.pushed, lasts, -number if lasts else number, move.push))
+                outlasts_moment = move.pushed < move.popped
+                tie_breaker = -number if outlasts_moment else number
+                events.append((move.pushed, outlasts_moment, tie_breaker, move.push))
             events.append((move.popped, False, number, move.pop))
 
-        # The elements that were never popped lie lowest, so -len(moves) puts them before the other lasting pushes.
+        # An element that was never popped must lie below the elements that are pushed at the same moment and popped
+        # later. Its push gets the tie-breaker -len(moves), which is lower than the tie-breaker of any of those pushes.
         done, closed, _ = moves[-1].after if moves else self.begin
         for push in _positions(self._returned_pushes & ~done):
             events.append((self._latest_moment(push, self.count, closed), True, -len(moves), push))

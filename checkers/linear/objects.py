@@ -98,7 +98,8 @@ class Objects:
         try:
             operations = self._convert(calls)
         except HistoryError:
-            # Another object may have a malformed call that comes earlier in the history. Raise that one's error.
+            # The user should see the first malformed call of the history, which may belong to another object. So we
+            # convert all calls in order, which raises the error for that call.
             for start in range(0, len(self._all_calls), _BATCH_SIZE):
                 self._convert(self._all_calls[start : start + _BATCH_SIZE])
             raise
@@ -128,7 +129,8 @@ class Objects:
             rows = [*return_rows, *calls.rows]
             rows.sort()
         else:
-            # Sorting is stable, so at equal times, invocations come before returns.
+            # The list starts with all invocations, and sorting is stable. So at equal times, invocations stay before
+            # returns.
             rows = sorted(calls.rows, key=index.__getitem__) + sorted(return_rows, key=index.__getitem__)
             rows.sort(key=time.__getitem__)
         for rank, row in enumerate(rows):
@@ -395,46 +397,52 @@ def _meaning(
     outcome: the type of the completion: "ok", "fail" or "info"
     values:  the values of the invocation and of the completion, without the key
     """
-    invoked, completed = values
+    invoked_value, completed_value = values
     f = _function(model, name)
     deletes = name == DELETE and f != DELETE  # a delete that the model treats as a write of nil
     if deletes:
-        if invoked not in (None, ""):
-            raise ValueError(f"delete of {literal(invoked)}; expected nil, or [key, nil]")
-        invoked = completed = None
+        if invoked_value not in (None, ""):
+            raise ValueError(f"delete of {literal(invoked_value)}; expected nil, or [key, nil]")
+        invoked_value = completed_value = None
 
     # Some failures reveal the state, and so count as operations. A "miss" is a cas that found another value.
     if outcome == "fail":
         if f == "cas" and error == _MISMATCH:
             f = "miss"
-            completed = invoked
+            completed_value = invoked_value
         elif f in ("dequeue", "pop") and error == _EMPTY:
-            completed = None
+            completed_value = None
         else:
             return None
-    elif completed is False and f in ("cas", "acquire", "release") and model.functions:
+    elif completed_value is False and f in ("cas", "acquire", "release") and model.functions:
         # The call was acknowledged with the result false. A model without `functions` takes any operation as it is.
         if f != "cas":
             return None  # it was refused
         f = "miss"
-        completed = invoked
+        completed_value = invoked_value
 
-    if f in ("read", "get") and invoked is not None and outcome == "ok" and invoked != completed:
-        # Some recorders put the answer into the invocation, too. This is another value: most likely a key.
+    if (
+        f in ("read", "get")
+        and invoked_value is not None
+        and outcome == "ok"
+        and invoked_value != completed_value
+    ):
+        # A read has no argument. Some recorders copy its result into the invocation, which we accept. But this
+        # invocation has a value that differs from the result, so the value is most likely a key.
         raise ValueError(
-            f"{name} of {literal(invoked)}, but a {name} has no argument; if that is the key of an object,"
-            f" write [{literal(invoked)}, nil]"
+            f"{name} of {literal(invoked_value)}, but a {name} has no argument; if that is the key of an object,"
+            f" write [{literal(invoked_value)}, nil]"
         )
     # Some clients record the argument only in the completion. `model.blind` names the updates that reveal nothing
     # about the state, such as a write, so the value of their completion can only be the argument.
-    if invoked is None and outcome != "info" and f in model.blind and name not in _WITHOUT_ARGUMENT:
-        invoked = completed
+    if invoked_value is None and outcome != "info" and f in model.blind and name not in _WITHOUT_ARGUMENT:
+        invoked_value = completed_value
     if name in _STEPS:
         # An increment or a decrement becomes an addition. Its amount is 1 unless it has an argument.
-        invoked = _STEPS[name] * (1 if invoked is None else _number(name, invoked))
+        invoked_value = _STEPS[name] * (1 if invoked_value is None else _number(name, invoked_value))
 
-    argument = _argument(model, f, invoked)
-    result = UNKNOWN if outcome == "info" else _result(model, f, argument, completed)
+    argument = _argument(model, f, invoked_value)
+    result = UNKNOWN if outcome == "info" else _result(model, f, argument, completed_value)
     called = DELETE if deletes else ""
     return f, argument, result, called
 

@@ -40,8 +40,9 @@ def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]
         gap = bisect_right(state_ends, problem.invoked[op])
         if kinds[class_of[op]] == WRITE:
             value = class_values[class_of[op]]
-            # Go on to a gap that has this value already, or that ends with a write which hides it. A cas cannot hide
-            # it, because a cas depends on the value before it.
+            # Find the first gap in which this write would go unnoticed. Either the register holds the written value
+            # there already, or the gap ends with another write, which overwrites the value. A gap that ends with a cas
+            # does not qualify, because the cas would see the value.
             while states[gap] != value:
                 next_update, _ = path[gap]
                 if kinds[class_of[next_update]] == WRITE:

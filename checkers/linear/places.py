@@ -93,10 +93,14 @@ def append_by_content(operations: Sequence[Operation]) -> Decision | None:
         elif operation.returned != NEVER:
             reads.append(position)
 
-    # The longest read determines the order of the appends. It is the evidence for that order, so every NO blames it.
+    # The longest read determines the order of the appends. Since it is the evidence for that order, every NO decision
+    # includes it among the culprits.
     longest = max(reads, key=lambda position: len(operations[position].result or ()), default=None)
-    content: tuple[Hashable, ...] = () if longest is None else operations[longest].result or ()
-    evidence = () if longest is None else (longest,)
+    content: tuple[Hashable, ...] = ()
+    evidence: tuple[int, ...] = ()
+    if longest is not None:
+        content = operations[longest].result or ()
+        evidence = (longest,)
 
     # The append of the n-th element has the place 2n, and a read of n elements has the place 2n + 1.
     place_of: dict[Hashable, int] = {}

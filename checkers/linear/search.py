@@ -47,7 +47,8 @@ def search(model: Model, operations: Sequence[Operation], limits: Limits) -> Dec
     # Compiling the search takes time. So registers are searched in plain Python until this process has visited
     # PLAIN_CONFIGURATIONS configurations that way. A plain search that hits its limit goes on to the compiled one.
     easy_configurations = _EASY_CONFIGURATIONS_PER_OPERATION * len(operations)
-    # The configurations that even an easy search needs count only in part, and those beyond them count in full.
+    # Even a search that rarely backtracks visits up to `easy_configurations`, and compiling would save little on these.
+    # So only a fraction of them counts toward the limit. Any further configurations are counted in full below.
     _plain_configurations_so_far += easy_configurations // _EASY_DISCOUNT
     if _plain_configurations_so_far < PLAIN_CONFIGURATIONS or find_compiler() is None:
         decision = wing_gong(model, operations, limits, PLAIN_CONFIGURATIONS + easy_configurations)

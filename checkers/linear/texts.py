@@ -57,7 +57,8 @@ def texts(operations: Sequence[Operation]) -> Decision | None:
         elif not operation.crashed:
             gets.append(position)
 
-    # In sorted order, a text that is a prefix of others comes right before one of them.
+    # Check whether one written text is a prefix of another. Comparing neighbours in sorted order is enough, because a
+    # prefix is sorted directly before the texts that start with it.
     if "" in writes or any(second.startswith(first) for first, second in pairwise(sorted(writes))):
         return None
 
@@ -94,7 +95,8 @@ def _groups(
     lengths: the distinct lengths of those texts
     gets:    the positions of the completed reads
     """
-    # The start of a read's text shows which put it saw.
+    # The start of a read's text shows which put the read saw. If the text is empty or starts with an append, the read
+    # belongs to the group of the initial text.
     by_put: dict[int, _Group] = {_INITIAL: _Group()}
     for get in gets:
         text = operations[get].result or ""

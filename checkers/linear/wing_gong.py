@@ -182,8 +182,9 @@ class WingGong(ResumableSearch):
         state = self._state
         candidates, deadline = self._next_candidates()
         if self._random_priority is not None:
-            # This is a randomized search. Of equal operations, it must still take the one that returns first. That one
-            # is the first among the candidates, so going backwards leaves it in the dict.
+            # This is a randomized search. Among equal operations, it must still take the operation that returns first.
+            # Equal candidates are in order of return, so we fill the dict backwards: the earliest is stored last, and
+            # replaces the others.
             earliest = {self._outcome_id[position]: position for position in reversed(candidates)}
             candidates = sorted(earliest.values(), key=self._random_priority.__getitem__)
             # A crashed operation is tried before the completed ones if its random priority, which is a rank in time,
@@ -266,8 +267,8 @@ class WingGong(ResumableSearch):
         for entry in (self._invocation[position], self._return[position]):  # unlink both entries
             self._next[self._previous[entry]] = self._next[entry]
             self._previous[self._next[entry]] = self._previous[entry]
-        # Bit 0 of the mask stands for the first operation that has not taken effect. That may now be a later one, so
-        # the mask is shifted by the difference.
+        # Bit 0 of the mask stands for the first operation that has not taken effect. If that operation has just taken
+        # effect, a later operation is now the first, and the mask is shifted so that bit 0 stands for the later one.
         bit = 1 << (self._number[position] - old_first)
         self._mask = (self._mask | bit) >> (self._first_missing() - old_first)
         self._linearized_count += 1
@@ -320,7 +321,8 @@ class WingGong(ResumableSearch):
         early_share = rng.random()
         for (is_update, rank), op in zip(self._priority, self._operations, strict=True):
             if op.crashed:
-                delay = rng.uniform(0, 2 * mean_duration) if rng.random() < early_share else NEVER
+                is_tried_early = rng.random() < early_share
+                delay = rng.uniform(0, 2 * mean_duration) if is_tried_early else NEVER
                 priorities.append((True, op.invoked + delay))
             else:
                 blind_delay = 2 * mean_duration if op.f in self._model.blind else 0

@@ -84,7 +84,7 @@ def explained_by_log(parts: Callable[[], Iterable[Any]], keys: int, elements: in
     from crosswind.checkers.linear import witness_kernels as kernels
 
     culprits = np.full(2, -1, np.int64)  # the kernels put up to two positions here
-    # Look ahead by two batches: a history that has only one is checked in a single call of a kernel.
+    # Fetch up to two batches, to learn whether there is only one. A single batch is checked by one call of a kernel.
     batches = iter(parts())
     first_two = list(islice(batches, 2))
     if len(first_two) == 1:

@@ -182,39 +182,45 @@ def _enter(calls: Calls, positions: Any, appends: Appends, culprits: Any) -> int
 def show(calls: Calls, lists: Lists, found: Any) -> int:
     """Record the longest read of each list in `lists`, and return a status."""
     _, reads = _split_by_kind(calls)
-    return int(_show(calls, reads, lists, found))
+    return int(_record_longest_reads(calls, reads, lists, found))
 
 
 @njit(cache=True)
-def _show(calls: Calls, reads: Any, lists: Lists, culprits: Any) -> int:
+def _record_longest_reads(calls: Calls, reads: Any, lists: Lists, culprits: Any) -> int:
     """Find each list's longest read among `reads`, and copy the elements that it adds into the list's slots.
 
     Return YES, or NEVER_APPENDED if a read has more elements than were appended to its list.
     """
     keys = calls.key
-    first = calls.first  # the result of read i is at the offsets from first[i] to first[i + 1], less first[0]
+    offsets = calls.first
     contents = calls.contents
-    begin = calls.begin
+    batch_start = calls.begin
     base = lists.base
     shown = lists.shown
     longest_lengths = lists.known
     longest_reads = lists.longest
 
+    # The results of all reads are concatenated in `contents`. Read i has offsets[i + 1] - offsets[i] elements.
+    # Lists grow over time, so going backwards finds the longest reads early and needs few updates.
     old_lengths = lists.known.copy()
-    for i in reads[::-1]:  # long reads come late, so going backwards needs few updates
+    for i in reads[::-1]:
         read_key = np.uint32(keys[i])
-        length = first[i + 1] - first[i]
+        length = offsets[i + 1] - offsets[i]
         if length > longest_lengths[read_key]:
             longest_lengths[read_key] = length
-            longest_reads[read_key] = begin + i
+            longest_reads[read_key] = batch_start + i
 
     for key in range(longest_lengths.size):
         if longest_lengths[key] > old_lengths[key]:
-            # A list has one slot more than appends. So a read that fills all slots has too many elements.
-            if longest_lengths[key] >= base[key + 1] - base[key]:
+            # A list has a slot for each of its appends, and one extra slot.
+            append_count = base[key + 1] - base[key] - 1
+            if longest_lengths[key] > append_count:
                 culprits[0] = longest_reads[key]
                 return NEVER_APPENDED
-            start = first[longest_reads[key] - begin] - first[0]
+            # Copy the elements that no read of an earlier batch has shown. The offsets need not start at 0, whereas
+            # `contents` starts with this batch's first result.
+            read_in_batch = longest_reads[key] - batch_start
+            start = offsets[read_in_batch] - offsets[0]
             for nth in range(old_lengths[key], longest_lengths[key]):
                 shown[base[key] + nth] = contents[start + nth]
     return YES
@@ -307,7 +313,7 @@ def _settle_others(appends: Appends, lists: Lists, culprits: Any) -> int:
         if index == _NO_INDEX:
             culprits[0] = append_of[element]
             return UNTOLD
-        # The longest read shows an append with at least this index, so it should have shown this one too.
+        # If the longest read shows an append with this index or a higher one, it should have shown this append too.
         if index <= slots[ends[key], _INDEX_BEFORE]:
             culprits[0] = append_of[element]
             culprits[1] = lists.longest[key]
@@ -361,7 +367,7 @@ def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, culprits:
     """Check that each read returned a prefix of its list that ends at its log index, and record the read's ranks."""
     keys = calls.key
     witness = calls.witness
-    first = calls.first
+    offsets = calls.first
     contents = calls.contents
     invoked = calls.invoked
     returned = calls.returned
@@ -371,22 +377,22 @@ def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, culprits:
 
     for i in reads:
         key = np.uint32(keys[i])
-        begin = base[key]
-        length = first[i + 1] - first[i]
-        slot = np.uint32(begin + length)  # the first slot that the read does not show
-        is_prefix = same(contents, first[i] - first[0], shown, begin, length)
-        # `witness` is the log index that the read reported, or -1. The read must show no append above that index. It
-        # must also lack none up to that index: the lowest index that it lacks is _INDEX_AFTER.
+        first_slot = base[key]
+        length = offsets[i + 1] - offsets[i]
+        slot = np.uint32(first_slot + length)  # the first slot that the read does not show
+        is_prefix = same(contents, offsets[i] - offsets[0], shown, first_slot, length)
+        # `witness` is the log index that the read reported, or -1. The read must show all appends up to that index,
+        # and no others. _INDEX_BEFORE is the highest index that it shows, and _INDEX_AFTER the lowest that it lacks.
         shows_too_much = witness[i] >= 0 and slots[slot, _INDEX_BEFORE] > witness[i]
-        if not is_prefix or shows_too_much or slots[slot, _INDEX_AFTER] <= witness[i]:
+        shows_too_little = slots[slot, _INDEX_AFTER] <= witness[i]
+        if not is_prefix or shows_too_much or shows_too_little:
             read = calls.begin + i
             if not is_prefix:
                 culprits[0] = min(read, lists.longest[key])
                 culprits[1] = max(read, lists.longest[key])
                 return OTHER_CONTENT
-            culprits[0] = _appended_at(
-                appends, key, slots[slot, _INDEX_BEFORE if shows_too_much else _INDEX_AFTER]
-            )
+            column = _INDEX_BEFORE if shows_too_much else _INDEX_AFTER
+            culprits[0] = _appended_at(appends, key, slots[slot, column])
             culprits[1] = read
             return PAST_ITS_INDEX if shows_too_much else SHORT_OF_ITS_INDEX
         slots[slot, _FIRST_RETURN] = min(slots[slot, _FIRST_RETURN], returned[i])
@@ -414,7 +420,8 @@ def in_order(appends: Appends, lists: Lists, found: Any) -> int:
     shown = lists.shown
     slots = lists.slots
 
-    # Go through each list's operations in order. None may have returned before an earlier one was invoked.
+    # Go through each list's operations in the order of its slots. An operation contradicts real time if it returned
+    # before an operation that stands earlier in this order was invoked.
     for key in range(base.size - 1):
         last_invocation = NONE
         end = base[key] + lists.known[key]
@@ -422,7 +429,8 @@ def in_order(appends: Appends, lists: Lists, found: Any) -> int:
             slot = np.uint32(signed_slot)
             element = np.uint32(shown[signed_slot])
 
-            # First the reads that end right before this slot. No read ends after `end`, the end of the longest.
+            # First come the reads that returned exactly the elements before this slot. `end` is the slot after the
+            # longest read, so later slots have no such reads.
             if signed_slot <= end:
                 if slots[slot, _FIRST_RETURN] < last_invocation:
                     found[0] = slots[slot, _FIRST_RETURN]
@@ -450,7 +458,7 @@ def explain(calls: Calls, keys: int, elements: int, found: Any) -> int:
     if status != YES:
         return int(status)
     lists = empty_lists(appends)
-    status = _show(calls, reads, lists, found)
+    status = _record_longest_reads(calls, reads, lists, found)
     if status == YES:
         status = settle(appends, lists, found)
     if status == YES:

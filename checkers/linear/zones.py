@@ -113,8 +113,8 @@ class Register:
                 record_update(position, operation)
 
         self._record_seen_updates(crashed)
-        # Two compare-and-sets cannot both replace a unique value. That is raised only now, because it proves nothing
-        # if the loop finds that values repeat.
+        # Two compare-and-sets cannot both replace a value that was written only once. We raise this error only after
+        # all updates are recorded, because only then do we know that no value was written twice.
         if self._replaced_twice:
             raise NoOrder(Reason.TWO_CAS, self._replaced_twice[-1])
 
@@ -222,7 +222,8 @@ class Register:
             first_returns.append(first_return)
             last_invocations.append(last_invocation)
 
-        # What is still in the index belongs to no chain. Its value was never written, or only by a cycle of cas.
+        # An operation that is still in the index belongs to no chain. Either its value was never written, or the value
+        # was written only by compare-and-sets that form a cycle, such as 1 to 2 and 2 to 1.
         failures |= {value: Reason.NEVER_WRITTEN for value in (*reads, *replaced_by) if value not in writer}
         if not failures:
             failures = dict.fromkeys(writer, Reason.CAS_CYCLE)

@@ -72,7 +72,8 @@ def _settle(operations: Sequence[Operation]) -> Callable[[Any], Any]:
     def settled(state: Any) -> Any:
         if not isinstance(state, str | None):
             return state
-        # In sorted order, the texts that begin with the state come right at or after its own place.
+        # The texts that begin with the state are neighbours in sorted order, and the first of them stands where the
+        # state itself would be inserted. So only the text at that index needs to be checked.
         nearest = bisect_left(expected_texts, state or "")
         is_prefix = nearest < len(expected_texts) and expected_texts[nearest].startswith(state or "")
         return state if is_prefix else LOST

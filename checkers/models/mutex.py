@@ -97,7 +97,8 @@ def effects(operations: Sequence[Operation]) -> list[Effect]:
             for position in group:
                 effects[position] = ((group[0],), (group[0],))
 
-        # Its acquire begins the next group. In the first section, it does so only if there is no release.
+        # The acquire of this section begins the next group. The acquire of the first section begins a group only if
+        # that section has no release.
         begins_group = number > 0 or len(section) == 1
         group = list(acquires) if begins_group else None
     return effects

@@ -92,8 +92,9 @@ class _Writes:
         seen:    a sequence with the value that it saw; empty if it saw none, and None if it may have seen any value
         initial: the register's initial value, which needs no write
         """
-        # Take the latest invocation among the writes that completed before the operation began. A write that returned
-        # before that rank had been overwritten by then.
+        # Among the writes that completed before the operation began, find the write W that was invoked last. Any write
+        # that returned before W was invoked has been overwritten by W, so the operation cannot have seen its value.
+        # `overwritten_rank` is the rank of W's invocation, or -1 if no write had completed.
         completed_writes = bisect_left(self._returns, operation.invoked)
         overwritten_rank = self._latest_invocations[completed_writes - 1] if completed_writes else -1
         if seen is None:

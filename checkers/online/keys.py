@@ -119,13 +119,13 @@ class Keys:
                 if key is None:
                     key = live[name] = _Key()
                 key.used_at = self._call_count
-                # A call that neither changed nor saw anything cannot affect the verdict, and at most adds a hint to a
-                # message. So it is not kept if the key has many calls already.
+                # A void call neither changed nor saw anything. It cannot affect the verdict, and at most adds a hint
+                # to a message. So a void call is dropped if the key has many calls already.
                 if len(key.calls) < _MAX_CALLS_WITH_FAILED or not _is_void(call):
                     key.calls.append(call)
                     key.result = None
 
-        # A key with a call in flight is not retired, since that call may explain what the others saw.
+        # A key with a call in flight is not retired, since that call may explain what the key's other calls saw.
         busy = {_key_of(op) for op in in_flight if op.f in FUNCTIONS}
         idle = [name for name, key in live.items() if key.used_at < self._call_count - IDLE_CALLS]
         for name in idle:
@@ -184,7 +184,7 @@ class Keys:
         # A history with both lists and registers has separate evidence for each.
         parts = [evidence["lists"], evidence["registers"]] if "lists" in evidence else [evidence]
         algorithms = sum((Counter(part.get("algorithms")) for part in parts), self._algorithms)
-        # None counts the retired keys without any operation, which are not objects for the summary.
+        # A retired key without any operation was counted under the algorithm None. The summary omits such keys.
         del algorithms[None]
         answered = self._answered + sum(part.get("answered", 0) for part in parts)
         figures: dict[str, Any] = {
@@ -307,7 +307,8 @@ def _extended(proof: _Proof, calls: Sequence[Call]) -> _Proof | None:
         if not returns_final_state or _is_on_list(call) != proof.shape.is_list:
             return None
         if completion.time_ns < proof.last_ns:
-            return None  # it ended before the last call began, so it may not come after that call
+            # This read ended before the proof's last call began, so real time forbids placing it after that call.
+            return None
 
     shape = proof.shape
     if answers:

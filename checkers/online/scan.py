@@ -96,7 +96,8 @@ class Scan:
 
     def finish(self) -> Digest:
         """Process the remaining lines, then write and return the Digest. Operations in flight count as crashed."""
-        # The stamp (size, time of modification) is taken first. If the file changes later, the digest is outdated.
+        # The stamp is the file's size and its time of modification. We take it before reading the remaining lines, so
+        # that the digest counts as outdated if the file changes in the meantime.
         stamp = stamp_of(self._file)
         size, _ = stamp
         while self.bytes < size and self.advance():

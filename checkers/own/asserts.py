@@ -74,7 +74,8 @@ def own_verdicts(name: str, check: Callable[[Operations], Any], history: History
         evidence={"rule": _rule(check)},
     )
 
-    # If the check has applied models and has no finding of its own, their verdicts are enough.
+    # `operations.verdicts` has the verdicts of the models that the check applied. The check's own verdict is added only
+    # if there are no such verdicts, or if it reports a problem.
     verdicts = list(operations.verdicts)
     if not verdicts or verdict.valid is not Validity.YES:
         verdicts.append(verdict)
@@ -111,7 +112,7 @@ def _anomaly(error: BaseException, operations: Operations, history: History) -> 
     named_indices |= {int(number) for number in re.findall(r"#(\d+)", message)}
     ops = [op for op in operations.every if op.index in named_indices][:MOST_OPS]
 
-    # If none of those has an argument, add the operations whose argument is mentioned.
+    # If we have found no operation with an argument yet, add the operations whose argument the assert mentions.
     if all(op.value is None for op in ops):
         mentioned_texts = {str(item) for item in mentioned if type(item) in (int, str)}
         mentioned_texts.update(re.findall(r"[\w-]+", message))
@@ -121,7 +122,7 @@ def _anomaly(error: BaseException, operations: Operations, history: History) -> 
         )
         ops += islice(matching_ops, MOST_OPS - len(ops))
 
-    # If none has a result, add a final read, so that the report also shows what the system answered.
+    # If none of the operations has a result, add a final read, so that the report also shows what the system answered.
     if all(op.result is None for op in ops):
         ops += operations.final()[:1]
 

@@ -174,7 +174,8 @@ def _guess_register(history: History) -> Any:
     # A write of the same value explains the read, even if the two calls overlap.
     if any(_writes_value(call, value) for call in calls if call.invoke.f != "read"):
         return None
-    # An update with any other value rules out a guess too, but only if it completed first. The helper checks that.
+    # An update with another value also rules out a guess, but only if the update completed before the read began.
+    # `_value_before_updates` returns None in that case.
     return _value_before_updates(calls)
 
 

@@ -37,7 +37,8 @@ def lookalikes(history: History) -> Iterator[str]:
     written = dict.fromkeys(_scalars(_distinct_values(calls, calls.rows, keyed)))
     written_by_appearance = {_appearance(value): value for _, value in written}
     for row in _successful_rows(calls):
-        # The attempts of a job hold no written data, but a task may be named after its record.
+        # Skip the operation that lists the attempts of a job. Its result holds no written data, but a task in it may be
+        # named after its record, and that name would look like a written value.
         if calls.table[row].f == "attempts":
             continue
         result = _without_key(values[calls.ends[row]], keyed)

@@ -151,8 +151,8 @@ def without_reentry(history: History) -> History:
     held_locks: dict[Hashable, tuple[Any, int]] = {}
     reentrant_calls = []
     for call in history.calls():
+        # A refused call has the result False or [key, False], and changes nothing.
         was_refused = call.completion is not None and _second_if_pair(call.completion.value) is False
-        # The result is False or [key, False]. A refused call changes nothing.
         if was_refused:
             continue
         key = identity(call.invoke.value[0]) if is_pair(call.invoke.value) else None

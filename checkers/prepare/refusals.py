@@ -33,7 +33,8 @@ def with_timeouts_open(history: History) -> tuple[History, list[str]] | None:
     if not any(map(_UNCERTAIN.search, distinct_errors)):
         return None
 
-    # An info ends its process, so the later operations of that process move to a new one.
+    # A process must not continue after an info. So when a timeout becomes an info, the later operations of its process
+    # get a new process number. `successors` maps the original process to its current number.
     successors: dict[Any, int] = {}
     first_free_process = 1 + max((op.process for op in history.ops if isinstance(op.process, int)), default=0)
     last_invocations: dict[Any, Op] = {}

@@ -65,7 +65,8 @@ def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
                 kind = "applied-twice"
                 objection = f"it is {command.outcome}: index {first_index} already holds the same command"
                 if first_index == index:
-                    # The command is no retry. The replay skipped it because its session had run a later one already.
+                    # This is the command's first copy, so it is not a retry. The replay skipped it because its session
+                    # had already run a command with a higher sequence number.
                     kind = "applied-stale"
                     objection = "a later command of the same session comes before it in the log"
                 shown_events = (log.entries[first_index], event)

@@ -135,8 +135,9 @@ class EventRules:
         observed.before = observed.disk, _terms_after(observed.disk, self.ledger, observed.unsynced)
         possible_ends = [_last_entry(terms) for terms in observed.before]
 
-        # One other log is correct: a snapshot from the leader, with no entry after it. Such a snapshot replaces the log
-        # on the disk if that log lacks the snapshot's last entry. The slice is empty if the log is too short.
+        # There is one more correct outcome: the node restarts with a snapshot from the leader, and no entry after it.
+        # Such a snapshot replaces the log on the disk if that log lacks the snapshot's last entry. We look that entry
+        # up with a slice, which is empty if the log is too short.
         has_only_snapshot = base == last_index and base >= observed.snapshot_index
         is_replaced = has_only_snapshot and observed.disk[base - 1 : base] != [last_term]
         if (last_index, last_term) not in possible_ends and not is_replaced:
@@ -249,7 +250,8 @@ class EventRules:
             )
             self._report("no-majority", message, time_ns, node)
 
-        # Only commits of earlier terms count: a later term's commit may come after this election was decided.
+        # The new leader must have all entries that were committed in earlier terms. An entry that was committed in a
+        # later term does not count, because that commit may have come after this election was decided.
         terms = self._terms(node)
         commits = zip(self.ledger, self._committed_in, strict=True)
         for index, (entry_term, committed_in) in enumerate(commits, 1):
@@ -277,9 +279,10 @@ class EventRules:
                     message = f"restarted with an entry {index} of term {term}, which its disk did not hold"
                     self._report("entries-lost", message, time_ns, node)
 
-            # Compare the entry, and the term before it, with the first sighting of the same index and term on any node.
-            # The event does not give the term before it, so that is read from the node's log in memory. If that log no
-            # longer has this entry, the term is unknown.
+            # All entries with the same index and term must have the same digest, and their previous entries must have
+            # the same term. We compare both with the first sighting of this entry on any node.
+            # The event does not give the previous entry's term, so we read it from the node's log in memory. If that
+            # log no longer has the appended entry, the previous term is unknown.
             previous_term = self._term_at(node, index - 1) if self._term_at(node, index) == term else None
             sighting = (digest, _UNKNOWN_TERM if previous_term is None else previous_term)
             first_digest, first_previous_term = self._entries.setdefault((index, term), sighting)

@@ -83,7 +83,8 @@ class _Logs:
                     applied_index = event["index"]
             elif kind == "append":
                 for index, term, _, digest in event["entries"]:
-                    # A missing event may have put another entry before this one, so its term then counts as unknown.
+                    # If events are missing, one of them may have replaced the previous entry. The term of the previous
+                    # entry then counts as unknown.
                     previous_term = log.term(index - 1) if self.complete else None
                     self._take_entry(index, term, digest, previous_term, event)
             elif kind == "commit":

@@ -81,8 +81,9 @@ class _PersistentState:
 
         last_index = event["last_index"]
         lost_count = self._log.last_index - event["last_index"]
-        # Report lost entries only if the recovered log is a prefix of the old one. If it ends in another entry, the
-        # node may have truncated and overwritten its log, and been killed before it wrote the events for that.
+        # Report lost entries only if the recovered log is a prefix of the old log. If the recovered log ends in an
+        # entry that the old log did not have, the node may have truncated and overwritten its log, and then been killed
+        # before it wrote the events for that.
         # Report nothing if events are missing, since one of them may be a truncation.
         if self._complete and lost_count > 0 and self._log.term(last_index) == event["last_term"]:
             message = (

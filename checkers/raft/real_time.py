@@ -48,6 +48,7 @@ def out_of_order(placed: Iterable[Placed]) -> Iterator[tuple[Placed, Placed]]:
             completed_count += 1
         if last_in_log is None or last_in_log.place < later.place:
             continue
-        # A read may share its position with an earlier call. A command may not.
+        # A read may have the same log position as a call that completed before it, because a read adds no entry.
+        # A command must have a higher position.
         if last_in_log.place > later.place or later.is_command:
             yield last_in_log, later

@@ -90,12 +90,13 @@ def conclude_delays(
     """
     reasons_to_withhold = [*events.gaps(history), *still_harmed(history)]
     unknown = [*reasons_to_withhold, *(reason for delays in judged for reason in delays.unknown)]
+    anomalies: list[Anomaly] = []
+    if not reasons_to_withhold:
+        anomalies = [anomaly for delays in judged for anomaly in delays.anomalies]
     return conclude(
         checker,
         summary,
-        anomalies=[]
-        if reasons_to_withhold
-        else [anomaly for delays in judged for anomaly in delays.anomalies],
+        anomalies=anomalies,
         unknown=unknown,
         vacuous=vacuous,
         evidence={"host_too_slow": only_too_slow(unknown), **evidence},

@@ -280,10 +280,10 @@ class Watchdog:
             # Index 0 acknowledges an empty log, for which nothing needs to be on the disk.
             is_held = index == 0 or observed.holds(index, entry_term)
         if not is_held:
-            past_end = index > len(observed.disk)
-            held = (
-                f"only {len(observed.disk)}" if past_end else f"one of term {observed.disk[index - 1]} there"
-            )
+            if index > len(observed.disk):
+                held = f"only {len(observed.disk)}"
+            else:
+                held = f"one of term {observed.disk[index - 1]} there"
             self.object(
                 "ack-not-durable",
                 f"acknowledged entries up to {index} in term {term} while its disk held {held}",

@@ -266,10 +266,11 @@ class _WorkerChecks:
             for fault in self._history.faults()
             if name in fault.nodes and fault.healed_ns is not None
         ]
-        # The time counts from the start of the final stretch of offline reports, which is the last item of
-        # `offline_states`, or from the worker's last heal if that is later. The 0 is there because max() needs a
-        # second argument.
-        since_ns = max(offline_states[-1]["time_ns"], *heal_times, 0)
+        # The time limit runs from the moment since which the worker has been reported offline, or from the worker's
+        # last heal if that is later. `offline_states` goes backwards in time, so its last item is the earliest report.
+        offline_since_ns = offline_states[-1]["time_ns"]
+        last_heal_ns = max([0, *heal_times])
+        since_ns = max(offline_since_ns, last_heal_ns)
         took = seconds(last["time_ns"] - since_ns)
         description = f"at the end {last['node']} reported {name} as {last['workers'].get(name, 'unknown')}"
         if judge(self._history.lag, since_ns, last["time_ns"], BOUND_NS) is Met.LATE:
@@ -315,8 +316,10 @@ class _WorkerChecks:
         last_wrong_ns: the time of the last response that showed the old state
         online:        whether the expected state is online
         """
-        # Without a leader, a stopped worker cannot be told from a healthy one. So that time extends the limit.
-        bound_ns = BOUND_NS + (0 if online else self._leaderless_ns(since_ns, last_wrong_ns))
+        bound_ns = BOUND_NS
+        if not online:
+            # Only a leader can notice that a worker has stopped, so the time without a leader extends the limit.
+            bound_ns += self._leaderless_ns(since_ns, last_wrong_ns)
         timeliness = judge(self._history.lag, since_ns, last_wrong_ns, bound_ns)
         if timeliness is Met.LATE:
             message = (

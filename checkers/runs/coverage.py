@@ -82,8 +82,8 @@ def coverage(history: History) -> Verdict:
             reasons[0] += f"; {slow_hint}"
 
     no_effect = [*_no_effect(history, faults), *unproven_pairs(history)]
-    # Maintenance actions in the background that never succeeded count as having had no effect, if no action succeeded
-    # at all. If any action did, they only get a warning below.
+    # A maintenance action that ran in the background but never succeeded has tested nothing. If no background action
+    # succeeded at all, that counts as a fault without effect. If some other action succeeded, it is a warning below.
     has_background_actions = background_actions(history) > 0
     if not has_background_actions:
         no_effect += untested_in_background(history)
@@ -243,10 +243,11 @@ def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
             yield f"{SWARM} was planned, but none of its {len(faults)} faults shows proof that it took effect"
         return
 
-    # Normally each fault must be proven. One proven fault of each kind is enough in two cases: in a user's system,
-    # whose nodes may have no traffic during a fault, and for routine work that damages nothing. The first case excludes
-    # a cluster that was already running, and both exclude user-defined faults, because the user's own commands prove
-    # those faults.
+    # Normally each fault must be proven. In two cases, it is enough that one fault of the same kind was proven:
+    # - The run tests a user's system, whose nodes may have no traffic during a fault. This case does not include a
+    #   cluster that was already running before the test.
+    # - The fault is routine work that damages nothing.
+    # Neither case applies to a user-defined fault, because the user's own commands provide its proof.
     proven_kinds = {fault.word for fault in faults if fault.took_effect}
     proven_kinds -= set(history.facts.get("own_faults", ()))
     may_be_quiet = "system" in history.facts and history.facts.get("cluster") != "running"

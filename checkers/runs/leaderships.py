@@ -81,7 +81,8 @@ def observed(history: History) -> list[Leadership]:
                 ):
                     winners.add(node)
                 elif not is_recent and not never_stepped_down:
-                    # The claim does not count. It is not recorded, since the node's next claim would then look recent.
+                    # This claim does not count as a change of leader. We also keep it out of `last_claims`, because
+                    # otherwise the node's next claim would look like that of a recent leader.
                     continue
             last_claims[node] = poll.time_ns, term
 

@@ -66,11 +66,14 @@ def _missing_proof(
             return f"{half.word} (step {half.step}) missed {pair['node']}"
 
     if pair["when"] == "during":
-        overlaps = first.injected_ns <= second.inject_ns and second.injected_ns <= (first.heal_ns or math.inf)
-        return "" if overlaps else f"{first.word} (step {first.step}) ended before {second.word} was in force"
+        began_after_first = first.injected_ns <= second.inject_ns
+        came_before_heal = second.injected_ns <= (first.heal_ns or math.inf)
+        if began_after_first and came_before_heal:
+            return ""
+        return f"{first.word} (step {first.step}) ended before {second.word} was in force"
 
-    # Otherwise the second fault was planned for the recovery from the first.
+    # Otherwise the second fault was planned to hit while the system was still recovering from the first fault.
     delay_ns = second.injected_ns - (first.healed_ns or 0)
     if delay_ns > recovery_ns:
-        return f"{second.word} was in force only {seconds(delay_ns)} after the heal"
+        return f"{second.word} came too late: it took effect {seconds(delay_ns)} after the heal"
     return ""

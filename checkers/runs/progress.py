@@ -144,7 +144,8 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
         if fault_in_force:
             unknown.append(f"{message}; but a fault was still in force")
         elif last_attempt["may_follow"]:
-            # The node refused, as healthy followers did, but with another error. So it may be a healthy follower.
+            # Healthy followers of this system refuse requests too. This node refused with a different error than they
+            # did, so we cannot tell whether it is stuck or is just a follower.
             unknown.append(f"{message}; followers had refused in other words")
         elif lag_within(history.lag, phases["recovered"], until_ns) > limit_ns / 2:
             # The host stalled for more than half of the time that the node had.
@@ -215,7 +216,8 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
         yield "no leader was ever seen"
         return
 
-    hits = []  # the faults that should have deposed a leader, but after which no other node took over
+    # These faults should have deposed a leader, but no other node took over after them.
+    faults_without_takeover = []
     for fault in _minority_faults(history, faults):
         # The leaders when the fault began: all that claimed to lead in a sharded system, and otherwise the latest.
         if history.facts.get("sharded"):
@@ -227,15 +229,16 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
         if fault.does.deposes and set(leaders) & set(fault.nodes):
             if any(later.time_ns > fault.inject_ns and later.node not in leaders for later in leaderships):
                 return  # one takeover is enough
-            hits.append(fault)
-    if not hits:
+            faults_without_takeover.append(fault)
+    if not faults_without_takeover:
         return
 
-    if all(fault.target in PARTIAL_CUTS for fault in hits):
+    if all(fault.target in PARTIAL_CUTS for fault in faults_without_takeover):
         yield "the leader lost only some of its links, and no other node took over; raise --time-limit for more faults"
     else:
         yield (
-            f"the leader was hit by {count(len(hits), 'fault')} of {_describe_lengths(hits)}, but no other node took"
+            f"the leader was hit by {count(len(faults_without_takeover), 'fault')}"
+            f" of {_describe_lengths(faults_without_takeover)}, but no other node took"
             f" over. Faults are made for failover_s = {failover_s:g}: raise it if a failover takes longer, or"
             " have the system notice failures sooner"
         )

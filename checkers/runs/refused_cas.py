@@ -153,10 +153,13 @@ def _record_success(register: _Register, call: Call, completion: Op) -> Iterator
     Yield the earlier failed compare-and-sets whose expected value this operation still found in the register.
     """
     began_ns = call.invoke.time_ns
-    # A read has its value in the completion, and an update in the invocation. That of a cas is the pair (expected
-    # value, new value). `old_value` matters only for a read or a cas, since only these show what the register held.
+    # A read has its value in the completion, and an update has its value in the invocation. `old_value` matters only
+    # for a read or a cas, since only these two show what the register held.
     value = completion.value[1] if completion.f == "read" else call.invoke.value[1]
-    old_value, new_value = value if completion.f == "cas" else (value, value)
+    if completion.f == "cas":
+        old_value, new_value = value
+    else:
+        old_value = new_value = value
     if completion.f == "delete":
         register.deletes[call.invoke.index] = completion.time_ns
 

@@ -59,7 +59,8 @@ def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str
             " silences a node, so that the operations can confirm that"
         )
 
-    # A span can be checked only if clients stay with their own node, or if it covers all nodes.
+    # A success during a span refutes the fault only if a silenced node must have served the operation. We know that
+    # only if clients stay with their own node, or if the span covers all nodes.
     silenced_all = any(set(span["nodes"]) >= set(facts["nodes"]) for span in facts["silences"])
     if silencing_kinds and not silenced_all and not facts.get("clients_stay"):
         yield (

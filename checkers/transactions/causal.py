@@ -195,11 +195,10 @@ class Causes:
             effect = queue.popleft()
             for cause, read in self._causes(effect):
                 if cause not in step_from:
-                    step_from[cause] = (
-                        Precedence(cause, effect, WR, read.key, read.op)
-                        if read
-                        else Precedence(cause, effect, PROCESS)
-                    )
+                    if read:
+                        step_from[cause] = Precedence(cause, effect, WR, read.key, read.op)
+                    else:
+                        step_from[cause] = Precedence(cause, effect, PROCESS)
                     queue.append(cause)
 
         # Follow those steps, and merge consecutive steps within one process.

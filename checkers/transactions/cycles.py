@@ -56,8 +56,8 @@ def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -
         for successor, step in graph.out[node]:
             if step is not None and step.relation & opening and successor in candidates:
                 first_links.append((node, successor, step))
-    # Most steps lead forward in the history, but a cycle has one that leads back. So start with those that lead back
-    # furthest. Nodes are numbered in order of invocation, so these have the lowest successor minus node.
+    # Most links lead forward in the history, but every cycle has a link that leads back. So we start with the links
+    # that lead back furthest. Nodes are numbered in order of invocation, so we sort by `successor - node`.
     first_links.sort(key=lambda link: link[1] - link[0])
 
     visits = 0
@@ -72,8 +72,8 @@ def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -
 
     best: Cycle | None = None
     for node, successor, step in first_links:
-        # Together with the first step, the path back must be shorter than the best cycle so far. So one is subtracted
-        # for the first step, and one to make the cycle shorter.
+        # A new cycle consists of this step and a path back to `node`, and must be shorter than the best cycle so far.
+        # For example, if the best cycle has 5 steps, the new cycle may have 4, which leaves 3 for the path.
         max_steps = len(best.steps) - 2 if best is not None else len(candidates)
         if max_steps < 1 or visits > _MAX_VISITS:
             break

@@ -232,7 +232,8 @@ class _RegisterObserver(_Observer):
         """Find the writer of the version that a read returned, and record the read or report an anomaly."""
         all_writers = dict.fromkeys(self.writers_of.get((self.key[op], version), ()))
         writers = [writer for writer in all_writers if writer != transaction and self.status[writer] != FAIL]
-        # Sort the likeliest writer first. That is the latest one among those invoked before the reader returned.
+        # Sort the likeliest writer first. Of the writers that were invoked before the reader returned, the likeliest is
+        # the writer that was invoked last.
         writers.sort(
             key=lambda writer: (self.invoked[writer] > self.returned[transaction], -self.invoked[writer])
         )
@@ -312,9 +313,10 @@ class _ListObserver(_Observer):
 
             # The read must show the transaction's own appends in order, and end with the last of them.
             own_appends = appends_by_key[key]
-            if own_appends and (
-                elements[-1:] != own_appends[-1:] or not _is_subsequence(own_appends, elements)
-            ):
+            shows_own_appends = not own_appends or (
+                elements[-1:] == own_appends[-1:] and _is_subsequence(own_appends, elements)
+            )
+            if not shows_own_appends:
                 self.report(
                     "internal",
                     transaction,
@@ -325,10 +327,10 @@ class _ListObserver(_Observer):
 
             # A repeatable read differs from the previous one only by the transaction's own appends.
             previous = last_reads.get(key)
-            if previous is not None and elements != previous + [
-                version for version in own_appends if version not in previous
-            ]:
-                self.report_unrepeatable(transaction, op, listed_values(self.columns, previous))
+            if previous is not None:
+                new_own_appends = [version for version in own_appends if version not in previous]
+                if elements != previous + new_own_appends:
+                    self.report_unrepeatable(transaction, op, listed_values(self.columns, previous))
             last_reads[key] = elements
 
             # The part of the list before the transaction's own first append is the version that it read from others.
@@ -433,7 +435,8 @@ class _ListObserver(_Observer):
         if future_appends:
             self.report_unwritten(transaction, op, future_appends[0])
         elif last_element in self.appender:
-            # The read saw the version that the writer of its last element left, unless that writer appended more.
+            # The read saw the list as the writer of its last element left it. But if that writer went on to append more
+            # elements, the read saw an intermediate state of the writer's transaction.
             writer = self.appender[last_element]
             if self.last_written[key, writer] != last_element:
                 self.report_intermediate(transaction, op, last_element, writer)

@@ -97,8 +97,9 @@ class _TransactionJudge:
 
         facts = observe(self.columns, self.model)
         if facts.unknown:
-            # The reads of a list cannot be tied to single appends. A read of a value that nobody wrote (garbage-read),
-            # or that only a failed transaction wrote (G1a), is an anomaly all the same.
+            # An element was appended to a list more than once, so we cannot tell which append a read saw, and
+            # `facts.unknown` is the message that says so. A read of a value that nobody wrote (garbage-read), or that
+            # only a failed transaction wrote (G1a), is an anomaly all the same.
             self.outcome.found += [
                 anomaly for anomaly in facts.anomalies if anomaly.kind in ("garbage-read", "G1a")
             ]
@@ -107,13 +108,18 @@ class _TransactionJudge:
                 self.outcome.unknown.append(facts.unknown)
             return
 
-        # A read is "unclear" if several transactions wrote its value. Only an intermediate read (G1b) depends on which
-        # of them is taken as its writer, so all other anomalies are certain. Without unclear reads, G1b is certain too.
-        certain = [anomaly for anomaly in facts.anomalies if anomaly.kind != "G1b"]
-        if certain:
-            self.outcome.found += certain if facts.unclear else facts.anomalies
-        else:
+        # `facts.unclear` holds the ambiguous reads: those whose value several transactions wrote. For each of them,
+        # `observe` has guessed the writer. A wrong guess can cause a false intermediate read (G1b), but no other kind
+        # of anomaly.
+        has_guessed_writers = bool(facts.unclear)
+        anomalies_except_g1b = [anomaly for anomaly in facts.anomalies if anomaly.kind != "G1b"]
+        if not anomalies_except_g1b:
             self._try_assignments(facts)
+        elif has_guessed_writers:
+            # The history is invalid whoever the writers were. Report only the anomalies that rest on no guess.
+            self.outcome.found += anomalies_except_g1b
+        else:
+            self.outcome.found += facts.anomalies
 
     def _is_decided_quickly(self) -> bool:
         """Look for a serial order of a long history of lists with the fast check. Return whether one was found."""
@@ -128,7 +134,8 @@ class _TransactionJudge:
         serial = serial_order(columns, self.prove)
         if serial is None:
             return False
-        # One more than can be shown is enough to tell that the order is too long.
+        # `_certify` shows no order of more than _MAX_ORDER_SHOWN transactions. One transaction beyond that limit is
+        # enough for it to notice that the order is too long, so we need not convert the rest.
         self._certify(_starts_and_commits(serial[: _MAX_ORDER_SHOWN + 1].tolist()))
         return True
 
@@ -150,7 +157,8 @@ class _TransactionJudge:
             if anomalies is None:
                 return  # the history is valid, or the search ran into a limit; `_judge` has recorded which
             if is_first:
-                # The likeliest assignment has failed. Before the others, try the search that assigns no writers.
+                # The likeliest assignment has failed. Before we try the other assignments, we search for a serial
+                # order, because that search does not need to know which write each read saw.
                 if assignment_count > 1 and self._is_decided_serially(facts, anomalies):
                     return
                 first_anomalies = anomalies

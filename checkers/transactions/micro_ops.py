@@ -153,11 +153,11 @@ class _ColumnBuilder:
             )
         for number, (request, answer) in enumerate(zip(requests, answers, strict=True), 1):
             # A micro-operation is [f, key, value]. The value of a read is only in the answer, so it is not compared.
-            compared = 2 if answer[0] == "r" else 3
+            compared_length = 2 if answer[0] == "r" else 3
             if request is answer:
                 continue
             is_sequence = isinstance(request, list | tuple)
-            if not is_sequence or _atoms(request[:compared]) != _atoms(answer[:compared]):
+            if not is_sequence or _atoms(request[:compared_length]) != _atoms(answer[:compared_length]):
                 raise HistoryError(
                     f"op {completion.index}: micro-operation {number} is {_shortened(answer)}; expected"
                     f" {_shortened(request)}, as op {invoke.index} asked for"
@@ -208,15 +208,15 @@ class _ColumnBuilder:
         Most reads share a prefix with the longest read so far, so the numbers of that read are reused.
         """
         longest_values, longest_versions = self.longest[key]
-        common = min(len(longest_values), len(value))
-        # The numbers can be reused only for ints and strings. Values of other types may compare as equal although they
-        # are different, such as 1 and True.
-        if value[:common] != longest_values[:common] or not set(map(type, value)) <= {int, str}:
+        common_length = min(len(longest_values), len(value))
+        # We can reuse the version numbers of the longest read only if this read agrees with it, and only if all
+        # elements are ints or strings. Other values may compare as equal although they differ, such as 1 and True.
+        if value[:common_length] != longest_values[:common_length] or not set(map(type, value)) <= {int, str}:
             self.elements.extend(self._version(key, element) for element in value)
             return
-        if len(value) > common:
-            longest_versions.extend(self._version(key, element) for element in value[common:])
-            longest_values += value[common:]
+        if len(value) > common_length:
+            longest_versions.extend(self._version(key, element) for element in value[common_length:])
+            longest_values += value[common_length:]
         self.elements.extend(longest_versions[: len(value)])
 
     def _key(self, key: Any) -> int:

@@ -118,9 +118,9 @@ class Graph:
         """Add an edge from `a` to `b`, which must not create a cycle, and restore the topological order."""
         place = self.place
         if place[a] > place[b]:
-            # The new edge contradicts the order, in which `place` is each node's position. Only nodes between `b` and
-            # `a` have to move. Those that lead to `a` go before those that `b` leads to, and both groups together reuse
-            # the positions that they had.
+            # `place` has each node's position in the order. The new edge needs `a` before `b`, but `a` comes later.
+            # Only two groups of nodes between `b` and `a` have to move: the ancestors of `a`, and the descendants of
+            # `b`. We hand out the positions of these nodes again, first to the ancestors and then to the descendants.
             low = place[b]
             high = place[a]
             descendants = _reached(
@@ -156,7 +156,8 @@ class Graph:
 
         links: a function that returns the outgoing links of a node
         """
-        # This is a breadth-first search. A link without a Precedence adds no length, so its end goes to the front.
+        # This is a breadth-first search. A link without a Precedence adds no length, so the node that it leads to goes
+        # to the front of the queue.
         distance = {a: 0}
         came_from: dict[int, tuple[int, Precedence | None]] = {}
         queue = deque([a])

@@ -129,7 +129,8 @@ class _GroupJudge:
                 absence = _most_suspect(guesses.keys() - fixed.keys(), with_guesses.found[0])
                 pending += [fixed | {absence: guesses[absence]}, fixed | {absence: not guesses[absence]}]
             elif fixed is certain:
-                # The certain absences alone are invalid. That anomaly rests on no guess, so it is the better one.
+                # The group is invalid even with only the certain absences. This anomaly rests on no guess, so we report
+                # it in place of the anomaly that was found with guesses.
                 failure_to_report = without_guesses
         assert failure_to_report is not None
         return Outcome([self._reworded(failure_to_report.found[0])])
@@ -267,8 +268,9 @@ class _GroupJudge:
                             reads.append(["r", f"{_REMOVAL}{row}", _SEEN if saw_removal else _MISSED])
                     elif saw_removal is not None:
                         reads.append(["r", f"{_INSERT}{row}", _MISSED])
-                # The order within a scan is unknown. The missed writes are put first, because a model with monotonic
-                # views objects only to a write that is missed after another was seen.
+                # We do not know in which order the scan visited its rows, so we assume the most lenient order.
+                # A model with monotonic views forbids only missing a write after seeing another write. So the reads
+                # that missed a write go first.
                 yield from sorted(reads, key=lambda read: read[-1] == _SEEN)
             if f in ("delete", "move"):
                 if call.type == "ok":  # it found the row

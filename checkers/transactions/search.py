@@ -306,8 +306,9 @@ class OrderSearch:
                 steps.append(step._replace(since=(cases[number],)) if number >= 0 else step)
             return Cycle(tuple(steps), levels)
 
-        # If the last alternative's cycle is a plain cycle that starts with that alternative, it can be shown
-        # as the one cycle, with the other cases as the proof of its first step. Otherwise the proof is by cases.
+        # If all other alternatives are refuted, the last alternative must hold. So we can often show a single cycle:
+        # the cycle of the last alternative, with the other refutations as the proof of its first step. This works only
+        # if that cycle is a plain cycle that starts with the last alternative. Otherwise we show a proof by cases.
         last_alternative, cycle = cases[-1]
         if cycle.cases or not cycle.steps[0].is_same_dependency(last_alternative):
             return Cycle((), levels, tuple(cases))
@@ -459,7 +460,8 @@ def _view_clash(read: Read, later: int, path: tuple[Precedence, ...]) -> Clash:
     """
     alternatives = list(_swapped_writers(read, later))
     # Each step of the cycle comes with the index of the alternative that would remove it, or -1 if there is none.
-    shown = [(Precedence(read.transaction, later, RW, read.key, read.op), 0 if alternatives else -1)]
+    rw_step = Precedence(read.transaction, later, RW, read.key, read.op)
+    shown = [(rw_step, 0 if alternatives else -1)]
     for step in path:
         if step.read == _TENTATIVE:
             shown.append((step._replace(read=-1), len(alternatives)))

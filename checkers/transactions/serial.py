@@ -29,7 +29,8 @@ def serial_order(c: TransactionColumns, prove: bool) -> Longs | None:
     # A crashed transaction counts as committed if a read saw one of its appends.
     committed = columns.status == OK
     is_crashed_append = (columns.f == WRITE) & (columns.status[transaction_of] == INFO)
-    committed[transaction_of[is_crashed_append & (positions[columns.version] >= 0)]] = True
+    was_read = positions[columns.version] >= 0
+    committed[transaction_of[is_crashed_append & was_read]] = True
 
     transactions = (columns.status, columns.invoked, columns.returned, columns.first)
     order: Longs = find_serial_order(
@@ -58,8 +59,12 @@ def _lengths(columns: TransactionColumns, transaction_of: Longs) -> tuple[Longs,
     reads = np.flatnonzero((columns.f == READ) & (columns.status[transaction_of] == OK))
     # Sort the reads by key and then by length, so that the last read of each key is its longest.
     reads = reads[np.lexsort((lengths[reads], columns.key[reads]))]
-    # A read is the last of its key if the next read has another key, or if no read follows.
-    longest_reads = reads[np.append(np.diff(columns.key[reads]) != 0, True)] if len(reads) else reads
+    longest_reads = reads
+    if len(reads):
+        # A read is the last of its key if the next read has another key, or if no read follows.
+        next_has_other_key = np.diff(columns.key[reads]) != 0
+        is_last_of_key = np.append(next_has_other_key, True)
+        longest_reads = reads[is_last_of_key]
     longest_lengths = np.zeros(columns.keys, np.int64)
     longest_lengths[columns.key[longest_reads]] = lengths[longest_reads]
 

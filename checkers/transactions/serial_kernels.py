@@ -47,8 +47,8 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
     first, f, key, length, full = _views(first, f, key, length, full)
     keys = len(full)
 
-    # Count the reads of each state of each list that are not in the order yet. An append must wait for the reads of
-    # the state before it. The count for the list k at length n is waiting_reads[offset[k] + n].
+    # An append to a list of length n can join the order only after all reads that saw the list at length n.
+    # waiting_reads[offset[k] + n] counts the reads that saw list k at length n, and are not in the order yet.
     offset = [0, *accumulate(longest + 1 for longest in full)]
     waiting_reads = [0] * offset[keys]
     last_writer = [-1] * keys
@@ -69,7 +69,8 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
     own_reads = [0] * keys
     new_length = [0] * keys
 
-    # The candidates are the transactions that were invoked before any of them returned.
+    # A candidate is a transaction that real time allows to come next: it is not in the order yet, and it was invoked
+    # before any other remaining transaction returned.
     candidates = [0] * len(status)
     candidate_count = 0
     next_invoked = 0

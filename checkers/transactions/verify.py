@@ -201,7 +201,8 @@ class _VersionOrder:
         reads:    {acknowledged transaction: its reads}
         """
         columns = self.columns
-        # This is an index in the order of commits. It stays past the end if no read missed a write.
+        # Find the earliest writer that any read of the session missed, as an index in the order of commits. If no read
+        # missed a write, the index stays past the end, and the traversal below visits no transaction.
         earliest_missed = len(self.commit_index)
         for transaction in session:
             for read in reads[transaction]:
@@ -232,9 +233,10 @@ class _VersionOrder:
                     unvisited += causes(cause)
                     for op in columns.micro_ops(cause):
                         key = columns.plain.key[op]
-                        # If the cause wrote this key, reads must see its write and those of all earlier writers. If it
-                        # only read the key, the second argument is 0.
-                        must_see[key] = max(must_see[key], self.writer_index.get((key, cause), -1) + 1)
+                        writer_index = self.writer_index.get((key, cause))
+                        if writer_index is not None:
+                            # The cause wrote this key, so reads must see its write and those of all earlier writers.
+                            must_see[key] = max(must_see[key], writer_index + 1)
             if any(read.seen < must_see[read.key] for read in reads[transaction]):
                 raise WrongOrderError(
                     f"{named(columns, transaction)} missed a write that causally precedes it"
@@ -288,7 +290,8 @@ class _VersionOrder:
             prefix_length = len(elements) - len(own_writes)
             is_explained = prefix_length >= 0 and elements == written[:prefix_length] + own_writes
             if allows_dirty_reads:
-                # Here it may also show the committed list alone, if that has the transaction's appends in it.
+                # With dirty reads, any prefix of the committed list is valid too. The transaction's own appends may
+                # then stand anywhere in the result.
                 return 0 if is_explained or elements == written[: len(elements)] else None
             # A prefix that ends among the appends of one transaction is not in `writer_counts`, which gives None.
             return self.writer_counts[key].get(prefix_length) if is_explained else None
@@ -338,7 +341,10 @@ class _VersionOrder:
             for other in reads:
                 if other.seen and (is_atomic or other.op < read.op):
                     writer = self.writers[other.key][other.seen - 1]
-                    if writer != transaction and self.writer_index.get((read.key, writer), -1) >= read.seen:
+                    # `read` saw the writers of its key with an index below `read.seen`, and missed all later writers.
+                    writer_index = self.writer_index.get((read.key, writer))
+                    has_missed_writer = writer_index is not None and writer_index >= read.seen
+                    if writer != transaction and has_missed_writer:
                         raise WrongOrderError(
                             f"{named(columns, transaction)} saw one write of a transaction,"
                             " but missed another of its writes"

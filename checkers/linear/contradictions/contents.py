@@ -96,8 +96,9 @@ def _misplaced(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator
     appends_in_list_order = [
         appends[element][0] for element in _elements(read) if len(appends.get(element, ())) == 1
     ]
-    # An append is misplaced if it completed before the start of an append that stands earlier in the list. It is
-    # enough to compare it with the one that started last: latest_so_far[i] is that one among the first i + 1.
+    # An append is misplaced if it completed before the start of an append that stands earlier in the list. Of all the
+    # earlier appends, we need to check only the append that started last. latest_so_far[i] is the append that started
+    # last among appends_in_list_order[: i + 1].
     latest_so_far = list(accumulate(appends_in_list_order, _later))
     for earlier, op in zip(latest_so_far[:-1], appends_in_list_order[1:], strict=True):
         if precedes(op, earlier):

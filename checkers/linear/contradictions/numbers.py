@@ -64,28 +64,31 @@ def _out_of_bounds(scene: Scene, adds: Sequence[Operation]) -> Iterator[Explanat
     completed_decrements = _Sums([(op.returned, op.argument) for op in decrements])
 
     for op in scene.returned("read", "fetch-add"):
-        # The value is highest if every increment that had started took effect, but only the decrements that must have.
-        # For the lowest value it is the other way round. A fetch-add sees the number without its own amount, so that
-        # amount is taken out of the operations that had started.
+        # The highest possible value includes every increment that started before `op` returned, but only those
+        # decrements that completed before `op` started. For the lowest value, increments and decrements swap roles.
+        # A fetch-add sees the counter without its own amount, so we subtract that amount from the started operations.
         own_amount = op.argument if op.f == "fetch-add" else 0
         possible_increase = started_increments.below(op.returned) - max(own_amount, 0)
         highest = possible_increase + completed_decrements.below(op.invoked)
         certain_increase = completed_increments.below(op.invoked)
-        lowest = certain_increase + started_decrements.below(op.returned) - min(own_amount, 0)
+        possible_decrease = started_decrements.below(op.returned) - min(own_amount, 0)
+        lowest = certain_increase + possible_decrease
         if lowest <= _value_before(op) <= highest:
             continue
 
         if _value_before(op) < lowest:
             bound = f"at least {lowest}"
-            added = _COMPLETED
-            subtracted = _STARTED
+            which_additions = _COMPLETED
+            which_subtractions = _STARTED
         else:
             bound = f"at most {highest}"
-            added = _STARTED
-            subtracted = _COMPLETED
-        message = f"{outcome(op)}, but it was {bound}, which is the sum of all additions that {added}"
+            which_additions = _STARTED
+            which_subtractions = _COMPLETED
+        message = (
+            f"{outcome(op)}, but it was {bound}, which is the sum of all additions that {which_additions}"
+        )
         if decrements:
-            message += f", less all subtractions that {subtracted}"
+            message += f", less all subtractions that {which_subtractions}"
         yield Explanation("out-of-bounds", message)
 
 

@@ -206,7 +206,7 @@ def _stale(values: Values, observer: Operation, writes: list[Operation]) -> Iter
             f" so {value_text(value)} was gone"
         )
     elif value is not None:
-        # Without any write, the value is the initial one. For nil, that needs no further words.
+        # Nobody had written the value, so it is the initial value. The message points that out unless the value is nil.
         message += f", and no write of {value_text(value)} had started"
     yield Explanation(_kind(observer, "stale-read"), message)
 
@@ -342,7 +342,7 @@ def _overlapping(values: Values) -> Iterator[Explanation]:
     lasting_zones = [zone for zone in zones if zone.lasts]
     brief_zones = [zone for zone in zones if not zone.lasts]
 
-    # Two spans that have a length must not overlap.
+    # The register holds the value of a lasting zone throughout that zone, so two lasting zones must not overlap.
     for number, zone in enumerate(lasting_zones):
         for other in lasting_zones[:number]:
             if max(zone.start, other.start) < min(zone.last.invoked, other.last.invoked):
@@ -352,7 +352,8 @@ def _overlapping(values: Values) -> Iterator[Explanation]:
                     f" {values.written_once(zone.value)}, and {values.written_once(other.value)}",
                 )
 
-    # A value that needs only an instant must find one outside each such span.
+    # The register may hold the value of a brief zone for a single instant, but that instant must lie outside every
+    # lasting zone. So a brief zone must not lie entirely within a lasting zone.
     for lasting in lasting_zones:
         for brief in brief_zones:
             if _within(brief, lasting):
@@ -404,7 +405,7 @@ def _impossible_misses(values: Values) -> Iterator[Explanation]:
     misses = [op for op in values.core if op.f == "miss" and not op.crashed]
     for miss in misses:
         value, _ = miss.argument
-        # Both tests can hold only on a kv key: the first if the cas expected "", and the second if it expected nil.
+        # Skip a cas on a kv key if it expected "" (the first test) or nil (the second test). See the docstring.
         if values.of(value) != value or values.ambiguous(value):
             continue
 
@@ -422,7 +423,8 @@ def _impossible_misses(values: Values) -> Iterator[Explanation]:
                 f"{outcome(miss)} than {value_text(value)}, but no write of another value had started",
             )
         for write in values.makers.get(value, ()):
-            # This write is the last one before the cas, so the register held the expected value.
+            # If this write of the expected value came after all other writes and before the cas, then the register held
+            # the expected value, and the cas should have succeeded.
             if precedes(write, miss) and write.invoked > last_other_returned:
                 yield Explanation(
                     "impossible-miss",

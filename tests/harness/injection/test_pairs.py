@@ -64,7 +64,7 @@ class SlowToDie(Model):
     ("word", "cluster", "said"),
     [
         ("kill-during-pause", SlowToDie, "pause (step 0) ended before kill was in force"),
-        ("kill-after-pause", SlowToDie, "kill was in force only 9"),
+        ("kill-after-pause", SlowToDie, "kill came too late: it took effect 9"),
         ("kill-during-lose-reply", lambda: Model(lost_replies=[0] * 9), "lose-reply (step 0) had no effect"),
     ],
 )
