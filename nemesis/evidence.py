@@ -175,7 +175,7 @@ def not_delayed(
     for link in dict.fromkeys(links):
         if link in unmeasurable:
             continue
-        # The same facts hold the round trips before and after the delay began.
+        # `facts` is passed twice, because it holds the round trips both from before and from after the delay began.
         grown_ms = _grown_ms(facts, facts, link)
         if grown_ms is None:
             complaints.append(f"no answer on {name(link)}")

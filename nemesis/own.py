@@ -106,9 +106,8 @@ class OwnFault(BaseNemesis):
             # that node serves again.
             unavailable_nodes = [name for name in chosen.nodes if name not in get_silenced_nodes()]
             if unavailable_nodes:
-                active_faults.begin_span(
-                    step.number, unavailable_nodes, "down" if self.does.restarts else "paused"
-                )
+                state = "down" if self.does.restarts else "paused"
+                active_faults.begin_span(step.number, unavailable_nodes, state)
         return evidence
 
     async def heal(self, cluster: CanRunUserCode, step: Step) -> Evidence:
@@ -148,8 +147,9 @@ class OwnFault(BaseNemesis):
             async with restart.within(CALL_S):
                 while True:
                     get_silenced_nodes = active_faults.watch()
-                    # Each attempt starts a new watch. Forget the restarts of earlier attempts, because `others` would
-                    # subtract them from the new watch, and could so hide a stop that another fault has caused.
+                    # `get_silenced_nodes` lists the nodes that were paused or down during this attempt, and
+                    # `restart.others` removes the method's own restarts from that list. We forget the restarts of
+                    # earlier attempts, because removing those too could hide a stop that another fault has caused.
                     restart.restarted.clear()
                     values = {
                         "node": cluster.node(node),

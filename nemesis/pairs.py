@@ -200,8 +200,8 @@ def narrowed(step: Step, fault: Nemesis, *, leads: bool) -> Step:
 
     The step then hits a similar node when it runs without the other fault of the pair.
     """
-    # A target ends with the nodes that it hits, as in "isolate-leader". Replace that ending, and take the first result
-    # that the nemesis knows. If it knows none, the target stays.
+    # The last word of a target says which nodes it hits, as in "isolate-leader". We replace that word with each suffix
+    # in turn, and take the first resulting target that the nemesis supports. If it supports none, the target stays.
     suffixes = ["leader", "one"] if leads else ["one", "random"]
     possible_targets = [_NODE_SUFFIX.sub(suffix, step.target) for suffix in suffixes]
     target = next((target for target in possible_targets if target in fault.targets), step.target)

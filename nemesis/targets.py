@@ -53,7 +53,12 @@ async def choose_nodes(
         return Chosen(drawn(candidates, pick, 1), note)
 
     candidates = await free(cluster, nodes, avoid)
-    count = {"majority": len(nodes) // 2 + 1, "all": len(candidates)}.get(target, 1)
+    if target == "majority":
+        count = len(nodes) // 2 + 1
+    elif target == "all":
+        count = len(candidates)
+    else:
+        count = 1
     return Chosen(drawn(candidates, pick, count))
 
 

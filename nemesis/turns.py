@@ -98,9 +98,9 @@ class Turns:
                 turn = self.next(kind, long=long[index])
             turns.append(turn)
 
-        # A clock that is set back a few seconds is a good test for a restart, but few drawn jumps are like that. So if
-        # a restart or a partition follows a jump on the same node, replace the jump with such a jump back. Do that only
-        # for the pair's first `nodes` turns, which is once for each node that it visits.
+        # Setting the clock back a few seconds before a restart is a good test, but a drawn jump rarely does that. So if
+        # a restart or a partition follows a jump on the same node, we replace the drawn jump with such a jump back.
+        # We do that at most `nodes` times for a pair, which is once for each node that the pair visits.
         first_step = turns[0].inject
         takes_same_node_away = pair.on == SAME and takes_away(declared(faults[1]))
         is_jump = first_step.target.startswith(JUMP)

@@ -100,7 +100,9 @@ class Disk(BaseNemesis):
         active_faults = in_force(cluster)
         (node,) = begun.nodes
         # After errors, many systems wait for their operator to start them again. So kill the node, and start it below.
-        killed = await cluster.kill([node], lose_unsynced=False) if step.target in REFUSING else {}
+        killed: Facts = {}
+        if step.target in REFUSING:
+            killed = await cluster.kill([node], lose_unsynced=False)
         mended = await cluster.mend_disk(node)
 
         if step.target == "slow":

@@ -151,12 +151,14 @@ async def heal(cluster: CanDamage, step: Step, fault: Damage) -> Evidence:
     await asyncio.sleep(SERVE_S)
 
     still_down = [peer for peer in fault.down if peer not in fault.begun]
-    # The peers that `inject` has started are included, to wait until they are ready, unless another fault has hit them.
+    # `inject` has already started the peers in `fault.begun`. We pass them to `start_nodes` too, so that it waits until
+    # they are ready. A peer that another fault has paused or ended in the meantime is left out.
     nodes_to_start = still_down + [peer for peer in fault.begun if peer not in active_faults.silenced]
     if nodes_to_start:
         await cluster.start_nodes(nodes_to_start)
     active_faults.hear(still_down, "down")
-    # This waits for the damaged node. If the node refuses to start, it undoes the damage and starts the node again.
+    # `keep_damage` waits for the damaged node to start. If the node refuses, `keep_damage` undoes the damage and starts
+    # the node again.
     reaction = await cluster.keep_damage(node)
     if reaction["runs"]:
         active_faults.hear([node], "down")

@@ -96,7 +96,8 @@ class Rotate(BaseNemesis):
             majority = sorted(ring[(turn * half + offset) % len(ring)] for offset in range(half + 1))
             # The first majority just keeps running. Each later one starts after all nodes have been killed.
             is_first = turn == 0
-            victims = [node for node in rotation.running_nodes if not (is_first and node in majority)]
+            survivors = majority if is_first else []
+            victims = [node for node in rotation.running_nodes if node not in survivors]
             rotation.running_nodes = ()  # If the inject is cancelled from here on, the heal restarts all nodes.
             active_faults.silence(victims, "down")
             killed = await cluster.kill(victims, lose_unsynced=False)

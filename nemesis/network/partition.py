@@ -197,8 +197,8 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
         pair = drawn_pair(live_nodes if len(live_nodes) > 1 else all_nodes, pick, aimed_nodes)
         return _Cut(pair, links_among(pair), "packets")
 
-    # All other targets are built around one node. Two of them say which node that is. For the rest, the option "of"
-    # says whether it is the leader or any node.
+    # All other targets are built around one node. The targets "isolate-leader" and "isolate-random" say which node that
+    # is. For the remaining targets, the option "of" says whether it is the leader or any node.
     node_target = {"isolate-leader": "leader", "isolate-random": "one"}.get(step.target, step.options["of"])
     chosen = await choose_nodes(cluster, node_target, pick, aim=step.aim)
     nodes = chosen.nodes

@@ -201,6 +201,7 @@ async def _remove_in_partition(
         )
     else:
         removal_order = sorted(majority, key=lambda other: other != node)  # `node` goes first
+        # After this many removals from the larger side, the minority would outnumber the members that remain there.
         removals_needed = len(majority) - len(minority) + 1
         for leaving_node in removal_order[:removals_needed]:
             if not await request_removal(minority, leaving_node):

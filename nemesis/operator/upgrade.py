@@ -114,8 +114,9 @@ class Upgrade(BaseNemesis):
         rolled_back_upgrade = []
         if self._can_downgrade:  # It is "while-mixed".
             rolled_back_upgrade = [NEXT] * (node_count - 1) + [PREVIOUS] * (node_count - 1)
-        # Each version gets an equal share of the moves. Those that the final upgrade does not need are spent on
-        # rollbacks. One rollback is planned even if it does not fit.
+        # Each step from one version to the next gets an equal share of the moves. Upgrading all nodes for good takes
+        # `node_count` of these moves, and the spare moves are spent on rollbacks. One rollback is planned even if the
+        # run is too short for it.
         spare_moves = max_moves // upgrades_per_node - node_count
         rollback_count = max(1, spare_moves // max(1, len(rolled_back_upgrade)))
         return (rolled_back_upgrade * rollback_count + [NEXT] * node_count) * upgrades_per_node
@@ -231,15 +232,15 @@ def _proof(
 
     At least one of the two texts is empty.
     """
-    # What the node reports about itself decides first.
+    # If the node reports its own version, that report takes precedence over the checksums below.
     for program, version, when in ((before, old_version, "before"), (after, new_version, "afterwards")):
         if program["reported"] is not None and not _names_version(program["reported"], version):
             return "", f"version_of said {program['reported']!r:.60} {when}"
     if after["reported"] is not None and after["reported"] != before["reported"]:
         return f"it reports {after['reported']:.60}", ""
 
-    # Otherwise compare the checksums of the files that it runs. A proof needs both a file that is gone and a new one.
-    # One of the two alone proves nothing, since a helper process may come or go at any time.
+    # Otherwise compare the checksums of the files that the node runs. For a proof, an old file must be gone and a new
+    # file must have appeared. Either change alone proves nothing, since a helper process may come or go at any time.
     old_paths = [path for checksum, path in before["code"].items() if checksum not in after["code"]]
     new_paths = [path for checksum, path in after["code"].items() if checksum not in before["code"]]
     if old_paths and new_paths:

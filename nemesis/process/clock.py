@@ -113,7 +113,8 @@ class Clock(BaseNemesis):
 
         share, jump_ms = _drift_and_jump(step)
         gained_ms = node_facts["gained_ms"]
-        # The clock should have gained the jump, or its drift (`share`) of "true_ms", the real time since the inject.
+        # After a jump, the clock should be off by `jump_ms`. With a drift, it should be off by the fraction `share` of
+        # "true_ms", which is the real time since the inject.
         expected_ms = jump_ms + node_facts["true_ms"] * share
         is_off = abs(gained_ms - expected_ms) > TOLERANCE * abs(expected_ms)
         complaints = [f"the clock gained {gained_ms:g} ms; expected {expected_ms:g} ms"] if is_off else []

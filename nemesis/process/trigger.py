@@ -126,7 +126,7 @@ async def _cause_election(cluster: CanStir, step: Step, armed: _Armed) -> None:
     try:
         await asyncio.sleep(step.options["stir_ms"] / 1e3)
     finally:
-        # The links are cut already. The task only waits for the proof.
+        # `cluster.cut` has cut the links by now, and is only waiting for proof of that. So it is safe to cancel.
         cut_task.cancel()
     await _mend_links(cluster, armed)
 

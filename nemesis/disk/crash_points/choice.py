@@ -68,7 +68,8 @@ class Chooser:
         self._unfinished_phases = {START, SHUTDOWN}
         self._turn = 0
         self._crashes_since_lull = 0
-        # Continue roughly where earlier runs have ended, so that short runs also get long lulls.
+        # Long lulls come only late in the sequence of lulls. We estimate how many lulls the earlier runs had, and
+        # continue the sequence from there, so that a series of short runs also gets long lulls.
         self._lulls = sum(self._all_runs.tries(LOAD, CRASH_KINDS).values()) // CRASHES_BETWEEN_LULLS
 
     def saw(self, phase: str, node: str, counts: Mapping[str, int]) -> None:
@@ -131,8 +132,8 @@ class Chooser:
         # If no point is expected, all known points of the phase are compared instead.
         min_tries = min((tries[point] for point in expected_points or tries), default=0)
         all_were_tried = min_tries > 0
-        # Skip the points that were tried more often than that, and all expected ones. The point that is drawn below is
-        # taken out of this set again.
+        # Nodes must not stop at a point that was tried more than `min_tries` times. Of the expected points, they may
+        # stop only at the point that is drawn below. So we skip all expected points here, and take that one out later.
         skipped_points = {*expected_points, *(point for point in tries if tries[point] > min_tries)}
 
         # A crash hides the calls that would have followed it, so a start or a shutdown may have unknown points. To find
@@ -145,9 +146,8 @@ class Chooser:
         if not expected_points or is_lull_due:
             lull_number = self._lulls + 1
             length_factor = lull_number & -lull_number  # the lowest set bit: 1, 2, 1, 4, 1, 2, 1, 8, …
-            return WantedPoints(
-                "", tuple(sorted(skipped_points)), min(LONGEST_LULL_S, LULL_S * length_factor)
-            )
+            lull_s = min(LONGEST_LULL_S, LULL_S * length_factor)
+            return WantedPoints("", tuple(sorted(skipped_points)), lull_s)
 
         # Each type of disk call gets the same chance, because a program may sync fifty kinds of files and rename one.
         # The call is the second word of a point, as in "after rename dump.tmp".

@@ -79,7 +79,8 @@ class Crash:
     async def approach(self, within_s: float) -> bool:
         """Wait for a crash point under load, without crashing a node yet. Return whether there is a fault to inject."""
         await look(self._cluster, self._chooser)
-        # In the other phases, `inject` restarts nodes to reach the point. Without candidates, it reports the miss.
+        # There is nothing to wait for in two cases. In a phase other than LOAD, `inject` restarts nodes to bring them
+        # to the point. And if there are no candidates, `inject` reports that no node could be hit.
         if self._phase != LOAD or not self._candidates:
             return True
         # `wish` says at which points a node should stop. To "arm" the points makes a node's disk block there.
@@ -176,7 +177,8 @@ class Crash:
         cluster = self._cluster
         tolerated_nodes = []
         if refusing_nodes:
-            # The list may be incomplete, since the wait for it ends at the first refusal. So ask about the others.
+            # `refusing_nodes` may be incomplete, because `cluster.refusals` returns as soon as one node has refused.
+            # So we ask again about each of the other nodes.
             for node in self._nodes_at_point:
                 if node in refusing_nodes or await cluster.refusals([node]):
                     tolerated_nodes.append(node)
