@@ -111,8 +111,9 @@ class DrawnRegisters:
         if f == "write":
             return f, [key, new_value]
 
-        # The operation is a cas. It mostly expects the latest value, so that it can succeed. Otherwise it expects an
-        # older value, or on an empty register one that was never written, so that a wrong success would show.
+        # The operation is a cas. Usually it expects the latest value, so that it can succeed. Sometimes it is meant to
+        # fail, so that a wrong success would show. It then expects an older value or, if the register is empty, a value
+        # that was never written.
         latest_value = recent_values[-1]
         if self.misses_empty and latest_value is None and rng.random() < EXPECTS_A_VALUE:
             expected = self._new_value(rng)

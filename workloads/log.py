@@ -180,12 +180,16 @@ class Logs(Workload):
             await self._abort(client, consumer, has_records=has_records)
             raise Fail(ABORTED)
 
-        # `origin.load` is true of the consumers that generate the load, and false of those of the final reads.
-        # A rebalance between a poll and its commit is what makes a group lose or repeat records.
+        # A group is most likely to lose or repeat records if it rebalances between a poll and its commit, so we
+        # sometimes cause a rebalance here. We do that only for the consumers that generate the load (`origin.load`),
+        # and never for the consumers of the final reads.
         has_group_records = has_records and consumer.is_member
         if has_group_records and consumer.origin.load:
             await self._rebalance_at_times()
-        if "begin" in self._optional_methods or ("commit" in self._optional_methods and has_group_records):
+
+        is_transaction = "begin" in self._optional_methods
+        must_commit_offsets = "commit" in self._optional_methods and has_group_records
+        if is_transaction or must_commit_offsets:
             try:
                 await client.commit()
             except Fail:
@@ -218,7 +222,8 @@ class Logs(Workload):
         """
         if not self.competing_consumers:
             return
-        # A record that a consumer outside the group has polled is thereby known to be stored.
+        # If the consumer is a member, the group has received the polled records. If it is not a member, its poll shows
+        # only that the records are stored.
         polled_values = self._group_values if consumer.is_member else self._stored_values
         for result in results:
             match result:
@@ -249,7 +254,8 @@ class Logs(Workload):
         except client.uncertain as error:
             # `client.uncertain` are the errors that leave a request's outcome unknown. But a step that needs a commit
             # has no effect without one. Closing the client rules the commit out, so the operation has certainly failed.
-            # In a transaction all steps need a commit. Without transactions only a poll does, if the client commits.
+            # In a transaction, all steps need a commit. Without transactions, only a poll needs a commit, and only if
+            # the client has a `commit` method.
             needs_commit = "begin" in self._optional_methods or (
                 "commit" in self._optional_methods and steps == [["poll"]]
             )

@@ -120,7 +120,8 @@ class Phantoms(Workload):
 
         A micro-operation is ["r", [low, high], None] or [kind, row, new row], where kind is insert, delete or move.
         """
-        # Each transaction begins with a read. If its block is retired, a throwaway block takes the updates below.
+        # Each transaction begins with a read, whose lower bound tells us the block of row numbers that it uses. If that
+        # block has been retired since the draw, the bookkeeping below goes to a throwaway block.
         _, (low, _high), _ = value[0]
         block = self._live_blocks.get(low // BLOCK) or _Block(0)
         writes = [micro_op for micro_op in value if micro_op[0] != "r"]

@@ -104,7 +104,7 @@ class Sets(Deleting):
 
     async def _read(self, client: Any) -> list[Value]:
         """Return the set's members, and note some of them as elements that this client may remove later."""
-        # Drawing this read took its cost, the size of the set, from `_read_budget`.
+        # The cost of a read is the size of the set. `draw` has already subtracted that cost from `_read_budget`.
         cost = len(self._added)
         try:
             members = many("members", await client.members())

@@ -134,15 +134,15 @@ class Watches(Workload):
             if len(self._watchers) >= MAX_WATCHERS:
                 # This subscription is not stored, so it serves only one poll.
                 return _Watcher(max(0, self._newest_position))
-            start = (
-                self._interrupted_positions.popleft()
-                if self._interrupted_positions
-                else max(0, self._newest_position)
-            )
+            if self._interrupted_positions:
+                # Resume a subscription that has ended with a connection error.
+                start = self._interrupted_positions.popleft()
+            else:
+                start = max(0, self._newest_position)
             self._watchers[client] = _Watcher(start)
         elif jump is not None and self._watchers[client].may_jump:
             starts = [self._newest_position + 1, *reversed(self._recent_positions)]
-            # Squaring the number makes the newest positions the most likely ones.
+            # `starts` has the newest position first. Squaring `jump` moves it toward 0, which favours new positions.
             start = starts[int(jump**2 * len(starts))]
             self._watchers[client] = _Watcher(start)
         return self._watchers[client]
