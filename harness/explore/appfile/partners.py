@@ -165,7 +165,9 @@ class Partners:
                     break
                 start = run.end
                 run = next_run
-        raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
+        raise LeftOut(
+            f"the request still works after {MOST_RUNS} runs, so it has no limit to race for", Effect.NONE
+        )
 
     def _working(self, race: Case, bench: Bench) -> Iterator[tuple[int, Case]]:
         """Yield the race once for each start state in which both requests work.

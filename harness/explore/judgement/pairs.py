@@ -101,7 +101,9 @@ class Repeats:
 
     def _at_limit(self, race: Case, bench: Bench) -> Case:
         if len(runs := self._runs(bench)) == MOST_RUNS:
-            raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
+            raise LeftOut(
+                f"the request still works after {MOST_RUNS} runs, so it has no limit to race for", Effect.NONE
+            )
         if len(runs) == 2 and race.actions[0] == race.actions[1]:
             raise LeftOut("the race after one run starts at the limit", Effect.NONE)
         return replace(race, start=runs[-2].end)
