@@ -31,6 +31,7 @@ class Listed:
     cause:  the name of the first finding with the same cause, whose `text` covers all of them
     places: the lines to change, the likeliest first
     differences: a line for each difference in the stores, in any of its trials
+    rank:   "high", "medium" or "low", and `reason` says why. The findings of a hunt have none
     """
 
     name: str
@@ -43,6 +44,8 @@ class Listed:
     places: Sequence[Frame] = ()
     statements: Sequence[Statement] = ()
     differences: Sequence[str] = ()
+    rank: str = ""
+    reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)

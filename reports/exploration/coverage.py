@@ -18,6 +18,14 @@ from crosswind.reports.exploration.result import (
 )
 
 
+def amount(number: int, unit: str) -> str:
+    """Return a text such as "1 pair of faults". unit: one of the account, which is in the plural"""
+    noun, separator, rest = unit.partition(" ")
+    if number != 1:
+        return f"{number:,} {unit}"
+    return f"1 {noun[:-1]}{separator}{rest}" if noun.endswith("s") else f"1 {unit.removesuffix('s')}"
+
+
 def extent(result: Exploration) -> str:
     """Return how far an incomplete search got, such as "212 of 769 trials; first round done"."""
     counts = [result.account.count(unit) for unit in (FAULTS, PAIRS, ORDERS)]

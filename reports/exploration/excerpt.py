@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from crosswind.nemesis.nemesis import CLIENT
-from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.result import DISK, Message, Trial, split_label
 from crosswind.reports.exploration.statement import BEFORE_ARRIVAL, Statement
 from crosswind.reports.secrets import hide
@@ -19,38 +18,13 @@ from crosswind.reports.secrets import hide
 # How many statements are shown: usually, and if the fault or the race itself needs more.
 _USUAL_SHOWN = 6
 _MAX_SHOWN = 8
-_SQL = ("postgres", "mysql")
+SQL = ("postgres", "mysql")
 _CHANGES = re.compile(r"(^|, )(INSERT|UPDATE|DELETE|MERGE|COPY|REPLACE|CALL)\b")
 _SENDS_JOB = re.compile(r"\b([LR]PUSH|XADD|H?PUB(LISH)?|ENQUEUE|PRODUCE)\b", re.IGNORECASE)
-# Matches an assignment that uses the column's old value, such as `n = n + 1`.
-_INCREMENTS = re.compile(r"""(\w+)["`]? ?= ?(?!(?i:"?excluded|values))[\w.("`]*\b\1\b""")
-
-CHECK_THEN_WRITE = (
-    "Both checked before either wrote. A unique index, or a lock before the check, usually mends this."
-)
-STALE_CHECK = (
-    "One request checked, and wrote after the other had changed what it checked."
-    " A constraint, or a lock before the check, usually mends this."
-)
-OVERWRITE = (
-    "One request read, and wrote over what the other had changed since."
-    " One statement that both checks and changes, or a lock at the read, usually mends this."
-)
-RETRY = (
-    "It was sent again, although the first attempt had taken effect."
-    " A unique key that all attempts share, such as an idempotency key, usually mends this."
-)
-TWO_COMMITS = "The work is committed in parts. One transaction around all of it usually mends this."
-TWO_SERVERS = (
-    "The work is committed on two servers. An outbox row in the same transaction, which is sent until it succeeds,"
-    " usually mends this."
-)
-EARLY_JOB = (
-    "The job was sent before its transaction committed. Sending it after the commit usually mends this."
-)
+_CONSTRAINTS = ("duplicate key", "foreign key violation", "check violation", "exclusion violation")
 
 
-class _Conflict(NamedTuple):
+class Conflict(NamedTuple):
     """A stale read: an actor reads, misses the write of another actor, and then writes."""
 
     read: Statement
@@ -87,7 +61,7 @@ def statements_of(trial: Trial) -> list[Statement]:
         hit_message = hit_messages.get(message.exchange)
         if not hit_message and (is_application_call or is_idle or message.routine):
             continue
-        if message.protocol in _SQL:
+        if message.protocol in SQL:
             outcome = message.server_error or outcome.replace("empty", "no row")
         statement = Statement(
             actor=actor_of_exchange.get(message.exchange, message.source),
@@ -110,7 +84,7 @@ def _describe_fault(message: Message) -> str:
 
 
 def _is_write(message: Message, name: str) -> bool:
-    if message.protocol in _SQL:
+    if message.protocol in SQL:
         return bool(_CHANGES.search(name))
     return not (message.harmless or message.routine or name.startswith(("GET", "WATCH", "BRPOP", "BLPOP")))
 
@@ -143,13 +117,14 @@ def excerpt_of(trial: Trial) -> list[Statement]:
 def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int]:
     """Return {statement: its rank} for the statements that are worth showing. A lower rank matters more.
 
-    0:      the statement that a fault hit, or one of the three statements of a conflict (see _Conflict)
-    1:      the statements that explain these, and a job that was sent before its transaction committed
+    0:      the statement that a fault hit, or one of the three statements of a conflict (see Conflict)
+    1:      the statements that explain these, a write that a constraint stopped, and a job that was sent before
+            its transaction committed
     2 to 4: writes to the finding's first table (2), to its other tables (3), and to any other table (4)
     4:      commits
     5:      reads of data that the trial also writes, if the trial has only a few statements
     """
-    ranks = {statement: 2 + _table_rank(trial, statement) for statement in statements if statement.writes}
+    ranks = {statement: 2 + table_rank(trial, statement) for statement in statements if statement.writes}
     ranks |= {statement: 4 for statement in statements if statement.commits}
     if len(statements) <= _USUAL_SHOWN:
         for statement in statements:
@@ -160,13 +135,15 @@ def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int
         if statement.fault:
             ranks |= dict.fromkeys(_around_fault(statements, index), 1)
             ranks[statement] = 0
-    ranks |= dict.fromkeys(_early_job(statements), 1)
+    ranks |= dict.fromkeys(early_job_in(statements), 1)
 
-    if conflict := _conflict(trial, statements):
+    if conflict := conflict_in(trial, statements):
         # Of the rest, keep only the commits and the writes to the finding's first table.
         ranks = {statement: rank for statement, rank in ranks.items() if rank <= 2 or statement.commits}
         ranks |= dict.fromkeys(_counterparts(conflict, statements), 1)
         ranks |= dict.fromkeys(conflict, 0)
+    for statement in filter(_is_rejected, statements):
+        ranks[statement] = min(ranks.get(statement, 1), 1)
     return ranks
 
 
@@ -183,7 +160,7 @@ def _around_fault(statements: Sequence[Statement], index: int) -> list[Statement
     return previous_write + repeats
 
 
-def _counterparts(conflict: _Conflict, statements: Sequence[Statement]) -> list[Statement]:
+def _counterparts(conflict: Conflict, statements: Sequence[Statement]) -> list[Statement]:
     """Return, for each actor, its first statement with the same text as one of the conflict."""
     texts = [statement.text for statement in conflict]
     by_actor_and_text = {
@@ -198,7 +175,7 @@ def _counterparts(conflict: _Conflict, statements: Sequence[Statement]) -> list[
     return list(by_actor_and_text.values())
 
 
-def _table_rank(trial: Trial, statement: Statement) -> int:
+def table_rank(trial: Trial, statement: Statement) -> int:
     """Return 0 if a statement is about the finding's first table, 1 for another of them, and else 2."""
     names = set(re.findall(r"\w+", statement.table))
     tables = trial.finding.tables if trial.finding else []
@@ -208,7 +185,7 @@ def _table_rank(trial: Trial, statement: Statement) -> int:
     return 2
 
 
-def _conflict(trial: Trial, statements: Sequence[Statement]) -> _Conflict | None:
+def conflict_in(trial: Trial, statements: Sequence[Statement]) -> Conflict | None:
     """Return the likeliest stale read of a race, or None.
 
     A read is stale if it came before another actor's write of the same data became visible, and if the reader then
@@ -231,7 +208,7 @@ def _conflict(trial: Trial, statements: Sequence[Statement]) -> _Conflict | None
                 continue
             for own_at, own_write in writes:
                 if own_write.actor == read.actor and own_at > read_at and visible_at[own_at] > missed_at:
-                    conflict = _Conflict(read, missed_write, own_write)
+                    conflict = Conflict(read, missed_write, own_write)
                     rank = _conflict_rank(trial, conflict, read_at, last_write_at=max(own_at, missed_at))
                     ranked_conflicts.append((rank, conflict))
     if not ranked_conflicts:
@@ -250,13 +227,15 @@ def _visible_at(statements: Sequence[Statement], write_at: int) -> int:
     return write_at
 
 
-def _conflict_rank(trial: Trial, conflict: _Conflict, read_at: int, last_write_at: int) -> tuple[int, ...]:
+def _conflict_rank(trial: Trial, conflict: Conflict, read_at: int, last_write_at: int) -> tuple[int, ...]:
     """Return a sort key by which the likeliest cause of the finding comes first."""
     read, missed_write, own_write = conflict
     # A check finds no row before an insert, and finds one before any other write.
-    is_check = (read.outcome == "no row") == _only_inserts(missed_write)
+    is_check = (read.outcome == "no row") == only_inserts(missed_write)
     return (
-        min(_table_rank(trial, own_write), _table_rank(trial, missed_write)),
+        # An error reply has no table of its own. The write that the database has rejected explains it.
+        _is_error_reply(trial) and not _is_rejected(own_write),
+        min(table_rank(trial, own_write), table_rank(trial, missed_write)),
         own_write.table != missed_write.table,
         own_write.name != missed_write.name,
         last_write_at,
@@ -266,11 +245,15 @@ def _conflict_rank(trial: Trial, conflict: _Conflict, read_at: int, last_write_a
     )
 
 
-def _only_inserts(write: Statement) -> bool:
+def _is_error_reply(trial: Trial) -> bool:
+    return bool(trial.finding and all(part.is_error_reply for part in trial.finding.parts))
+
+
+def only_inserts(write: Statement) -> bool:
     return write.name.startswith("INSERT") and not re.search(r"(?i)\b(DO|KEY) UPDATE\b", write.text)
 
 
-def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
+def early_job_in(statements: Sequence[Statement]) -> tuple[Statement, ...]:
     """Find a job that was sent to a queue before the sender's transaction had committed.
 
     That matters only if a fault hit the commit, or if a worker queried the database before the commit. In these cases,
@@ -278,13 +261,13 @@ def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
     there is one, and the commit. Otherwise return ().
     """
     for index, job in enumerate(statements):
-        if job.protocol in _SQL or not _SENDS_JOB.search(job.name):
+        if job.protocol in SQL or not _SENDS_JOB.search(job.name):
             continue
         # The sender is within a transaction if its last change in SQL is a write, and not a commit.
         sql_changes = [
             earlier
             for earlier in statements[:index]
-            if earlier.actor == job.actor and earlier.protocol in _SQL and (earlier.writes or earlier.commits)
+            if earlier.actor == job.actor and earlier.protocol in SQL and (earlier.writes or earlier.commits)
         ]
         if not sql_changes or not sql_changes[-1].writes:
             continue
@@ -293,7 +276,7 @@ def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
         for later in statements[index:]:
             # The requests of the test have names of one letter. Any other actor is taken to be a worker.
             is_by_worker = later.actor != job.actor and len(later.actor) > 1
-            if is_by_worker and later.protocol in _SQL:
+            if is_by_worker and later.protocol in SQL:
                 worker_statements.append(later)
             elif later.actor == job.actor and later.commits:
                 if not worker_statements and not later.fault:
@@ -302,72 +285,10 @@ def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
     return ()
 
 
-def retried(trial: Trial) -> Statement | None:
-    """Return the write that was sent again after a fault, although it had taken effect."""
-    # A repeated write leaves too much data. So it can explain only a finding of the rule `acknowledged`, and not one in
-    # which data is missing.
-    if trial.finding and (trial.finding.rule is not Rule.ACKNOWLEDGED or trial.finding.kind == "missing"):
-        return None
-    excerpt = excerpt_of(trial)
-    for index, hit_statement in enumerate(excerpt):
-        # A fault such as "close-idle" hits a connection between requests, so it causes no request to be sent again.
-        if not hit_statement.fault or hit_statement.fault.endswith("-idle"):
-            continue
-        # Without a finding, blame a retry only if the fault hit the reply of a write or a commit.
-        was_reply_of_write = (hit_statement.writes or hit_statement.commits) and hit_statement.has_arrived
-        if not trial.finding and not was_reply_of_write:
-            continue
-        later_texts = {statement.text for statement in excerpt[index + 1 :]}
-        repeated_writes = [
-            statement
-            for statement in reversed(excerpt[: index + 1])
-            if statement.writes and statement.has_arrived and statement.text in later_texts
-        ]
-        if repeated_writes:
-            return min(repeated_writes, key=lambda write: _table_rank(trial, write))
-    return None
+def rejected_write(trial: Trial) -> Statement | None:
+    """Return the write that a constraint of the database has stopped, if there is one."""
+    return next(filter(_is_rejected, excerpt_of(trial)), None)
 
 
-def cause_of(trial: Trial) -> tuple[str, Sequence[Statement]]:
-    """Return the usual remedy, or "" if the trial shows no pattern; and the statements to change."""
-    excerpt = excerpt_of(trial)
-    hit_statements = [statement for statement in excerpt if statement.fault]
-    writes = [statement for statement in excerpt if statement.writes]
-    has_died = trial.finding is not None and trial.finding.rule is Rule.ALIVE
-    has_deadlock = any(statement.outcome == "deadlock" for statement in excerpt if not statement.fault)
-    # None of the usual patterns explains these failures, so no remedy is suggested.
-    if has_died or has_deadlock or trial.broke_next_run:
-        return "", hit_statements or writes
-
-    if retried_write := retried(trial):
-        return RETRY, [retried_write]
-    if early_job := _early_job(excerpt):
-        return EARLY_JOB, early_job[:1]
-    conflict = None if hit_statements else _conflict(trial, excerpt)
-    if conflict:
-        return _remedy_for_conflict(conflict), [conflict.own_write, conflict.read]
-    if trial.finding and hit_statements and writes:
-        return _remedy_for_partial_work(trial.finding, writes), hit_statements
-    return "", hit_statements or writes
-
-
-def _remedy_for_conflict(conflict: _Conflict) -> str:
-    read, missed_write, own_write = conflict
-    expects_to_be_first = _only_inserts(own_write) or read.outcome in ("no row", "empty", "0")
-    if expects_to_be_first and own_write.name == missed_write.name and own_write.protocol in _SQL:
-        return CHECK_THEN_WRITE
-    updates_same_table = own_write.table == missed_write.table and re.search(
-        r"(?i)\bUPDATE\b|^H?M?SET", own_write.text
-    )
-    if updates_same_table and not _INCREMENTS.search(own_write.text):
-        return OVERWRITE
-    return STALE_CHECK
-
-
-def _remedy_for_partial_work(finding: Finding, writes: Sequence[Statement]) -> str:
-    """Return the remedy for work of which a fault has left only a part, or ""."""
-    if len({write.target for write in writes}) > 1:
-        return TWO_SERVERS if finding.rule in (Rule.ATOMIC, Rule.REFUSED) else ""
-    # After a crash, the trace lacks the missing part, which may belong to another server.
-    is_one_database = writes[0].protocol in _SQL and not any(":" in table for table in finding.tables)
-    return TWO_COMMITS if finding.rule is Rule.ATOMIC and is_one_database else ""
+def _is_rejected(statement: Statement) -> bool:
+    return statement.outcome in _CONSTRAINTS and not statement.fault

@@ -44,6 +44,8 @@ class Evidence:
     after_failure: whether a reply was an error or a refusal, so that the client knows of a problem
     only_new_rows: whether only rows that the trial has added are wrong, and none is missing
     has_amount:    whether a column of these rows is named like money or a quantity
+    effect:        such as "doubled" or "missing"
+    only_whole_rows: whether only inserts differ, and no update or delete
     """
 
     table: str
@@ -51,6 +53,9 @@ class Evidence:
     after_failure: bool = False
     only_new_rows: bool = False
     has_amount: bool = False
+    effect: str = ""
+    only_whole_rows: bool = False
+    is_named_like_history: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +85,20 @@ class Part:
         return {self.name, self.previous_name or self.name}
 
     @property
+    def rule(self) -> Rule:
+        """Return the rule that it breaks. One trial can break several, so this may not be the rule of its finding."""
+        return Rule(self.name.partition(":")[0])
+
+    @property
+    def is_error_reply(self) -> bool:
+        """Tell whether it is a 5xx or a deadlock in a race."""
+        return self.rule is Rule.SERIAL and not self.evidence and self.kind.endswith((":error", ":deadlock"))
+
+    @property
+    def follows_failure(self) -> bool:
+        return bool(self.evidence and self.evidence.after_failure)
+
+    @property
     def entry(self) -> str:
         return f"{self.kind}({', '.join(self.columns)})" if self.columns else self.kind
 
@@ -92,7 +111,7 @@ class Finding:
     tables:  the tables with unexpected contents
     kind:    distinguishes defects that have the same rule and tables, such as "missing" and "doubled"
     trials:  the names of the trials that show the defect
-    command: the shell command that repeats the first trial
+    command: the shell command that repeats the first of these, which has shown the worst harm
     parts:   all its differences, also those that look harmless
     aliases: further names that match in `known`, such as those of earlier releases
     gap:     why the trial could not be judged after all

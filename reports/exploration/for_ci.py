@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from typing import Literal
 
 from crosswind.reports.ci import Listed, SearchResult
-from crosswind.reports.exploration.excerpt import cause_of, excerpt_of
-from crosswind.reports.exploration.finding import Finding
-from crosswind.reports.exploration.finding_text import by_cause, finding_lines
+from crosswind.reports.exploration.causes import Cause
+from crosswind.reports.exploration.excerpt import excerpt_of
+from crosswind.reports.exploration.finding_text import finding_lines
 from crosswind.reports.exploration.judgement import Judgement, case_line, verdict
+from crosswind.reports.exploration.remedies import cause_of, places_to_change
 
 
 def for_ci(result: Judgement) -> SearchResult:
@@ -30,42 +31,38 @@ def for_ci(result: Judgement) -> SearchResult:
     )
 
 
-def by_status(result: Judgement) -> dict[Literal["new", "review", "known"], list[list[Finding]]]:
-    """Return the findings that fail, those to review and the known ones, each grouped by their cause."""
-    new_findings = result.new_findings
-    other_findings = [
-        finding for finding in (*result.findings, *result.to_review) if finding not in new_findings
-    ]
+def by_status(result: Judgement) -> dict[Literal["new", "review", "known"], list[Cause]]:
+    """Return the causes of the findings that fail, of those to review and of the known ones, each with the worst first.
+
+    Findings below --fail-on are to review.
+    """
+    known_findings = [finding for finding in (*result.findings, *result.to_review) if finding.is_known]
+    to_review = [] if result.accepted else result.new_to_review
     return {
-        "new": by_cause(new_findings, result.first_trial),
-        "review": by_cause(
-            (finding for finding in other_findings if not finding.is_known), result.first_trial
-        ),
-        "known": by_cause((finding for finding in other_findings if finding.is_known), result.first_trial),
+        "new": result.causes(result.new_findings),
+        "review": result.causes(result.below_fail_on) + result.causes(to_review),
+        "known": result.causes(known_findings),
     }
 
 
 def _listed(result: Judgement) -> Iterator[Listed]:
-    """Yield each finding in the form for CI. The text of a group's first finding covers the whole group."""
-    for status, groups in by_status(result).items():
-        for group in groups:
-            first = group[0]
-            for finding in group:
-                trial = result.first_trial(finding)
-                excerpt = excerpt_of(trial)
-                remedy, statements_to_change = cause_of(trial)
-                frames = [
-                    statement.place for statement in (*statements_to_change, *excerpt) if statement.place
-                ]
+    """Yield each finding in the form for CI. The text of a cause's first finding covers the whole cause."""
+    for status, causes in by_status(result).items():
+        for cause in causes:
+            for finding in cause.findings:
+                [alone] = result.causes([finding])
+                remedy, _ = cause_of(alone.trial)
                 yield Listed(
                     name=finding.name,
                     status=status,
                     message=finding.sentence,
-                    cause=first.name,
-                    text=finding_lines(group if finding is first else [finding], result.first_trial),
+                    cause=cause.first.name,
+                    text=finding_lines(cause if finding is cause.first else alone, result.first_trial),
                     command=finding.command,
                     remedy=remedy,
-                    places=list(dict.fromkeys(frames)),
-                    statements=excerpt,
+                    places=places_to_change(alone.trial),
+                    statements=excerpt_of(alone.trial),
                     differences=finding.differences,
+                    rank=alone.rank.value,
+                    reason=alone.reason,
                 )

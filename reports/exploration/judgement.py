@@ -13,10 +13,12 @@ from crosswind.checkers.words import count
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.baseline import USUAL_FILE, Baseline
-from crosswind.reports.exploration.coverage import extent, last_round
-from crosswind.reports.exploration.finding import Finding
+from crosswind.reports.exploration.causes import Cause, by_cause
+from crosswind.reports.exploration.coverage import amount, extent, last_round
+from crosswind.reports.exploration.finding import Finding, Part
 from crosswind.reports.exploration.finding_text import entry_lines, part_lines
 from crosswind.reports.exploration.order import AT_ONCE, QUEUED, SLOW, SLOW_PUSH, STARTS, TO_ITS_END
+from crosswind.reports.exploration.rank import Rank, Ranking, ranking_of
 from crosswind.reports.exploration.result import (
     ASSUMED,
     ASSUMPTIONS,
@@ -78,6 +80,7 @@ class Judgement(Exploration):
     masks:       the values that vary from run to run
     is_recorded: whether the cases come from a recording. Recorded cases are allowed to change no data
     renamed_cases: {the title of a case: (its name, its name in an earlier release)}
+    fail_on:     the lowest rank that fails the exploration. None: each does
     """
 
     cases: list[CaseResult] = field(default_factory=list)
@@ -92,6 +95,7 @@ class Judgement(Exploration):
     unmet: list[str] = field(default_factory=list)
     table_use: TableUse = field(default_factory=TableUse)
     renamed_cases: dict[str, tuple[str, str]] = field(default_factory=dict)
+    fail_on: Rank | None = None
 
     def __repr__(self) -> str:
         return "\n".join([headline(self), *_brief_lines(self.new_findings)])
@@ -153,15 +157,23 @@ class Judgement(Exploration):
         for other in others:
             group.remove(other)
         for other in (*others, finding):
-            first.trials += other.trials
+            self._add_trials(first, other)
             first.tables = list(dict.fromkeys(first.tables + other.tables))
             first.aliases = list(dict.fromkeys(first.aliases + other.aliases))
-            present_parts = {(part.name, part.entry) for part in first.parts}
-            first.parts = first.parts + [
-                part for part in other.parts if (part.name, part.entry) not in present_parts
-            ]
+            first.parts = _merged_parts(first.parts, other.parts)
         first.is_known = self.accepts_all or self._is_accepted(first, known)
         return None
+
+    def _add_trials(self, finding: Finding, other: Finding) -> None:
+        """Add the trials of another finding of the same defect. The trial with the worse harm then stands for both."""
+        if self.ranking(other).order >= self.ranking(finding).order:
+            finding.trials += other.trials
+            return
+        finding.trials = other.trials + finding.trials
+        finding.sentence = other.sentence
+        finding.rows = other.rows
+        finding.hint = other.hint
+        finding.command = other.command
 
     def _is_same_defect(self, earlier: Finding, finding: Finding) -> bool:
         # A finding that the baseline does not accept is never merged with one that it accepts, because the report must
@@ -201,13 +213,36 @@ class Judgement(Exploration):
     def first_trial(self, finding: Finding) -> Trial:
         return next(trial for trial in self.trials if f"{trial.case}: {trial.name}" == finding.trials[0])
 
+    def ranking(self, finding: Finding) -> Ranking:
+        """Return the ranking of a finding's worst difference, among those that the baseline lacks if there are any."""
+        lacking_entries = self.lacking(finding)
+        return ranking_of(
+            finding, self.table_use, [part for part in finding.parts if part.entry in lacking_entries]
+        )
+
+    def causes(self, findings: Iterable[Finding]) -> list[Cause]:
+        """Return the causes of some findings, the worst first."""
+        return by_cause(findings, self.first_trial, self.ranking)
+
+    def _reaches_fail_on(self, finding: Finding) -> bool:
+        return self.fail_on is None or self.ranking(finding).rank.reaches(self.fail_on)
+
     @property
-    def new_findings(self) -> list[Finding]:
-        """Return the findings that fail the exploration. With a baseline, those to review count too."""
+    def _unaccepted(self) -> list[Finding]:
         findings = [finding for finding in self.findings if not finding.is_known]
         if self.accepted:
             findings += self.new_to_review
         return findings
+
+    @property
+    def new_findings(self) -> list[Finding]:
+        """Return the findings that fail the exploration. With a baseline, those to review count too."""
+        return list(filter(self._reaches_fail_on, self._unaccepted))
+
+    @property
+    def below_fail_on(self) -> list[Finding]:
+        """Return the findings that would fail the exploration if their rank were higher."""
+        return [finding for finding in self._unaccepted if not self._reaches_fail_on(finding)]
 
     @property
     def new_to_review(self) -> list[Finding]:
@@ -219,7 +254,8 @@ class Judgement(Exploration):
 
         def would_fail(finding: Finding) -> bool:
             is_by_name = any(part.guess and part.guess.is_by_name for part in finding.parts)
-            return not finding.is_known and (not finding.guess or bool(self.accepted and is_by_name))
+            counts = not finding.guess or bool(self.accepted and is_by_name)
+            return counts and not finding.is_known and self._reaches_fail_on(finding)
 
         return [
             trial for trial in self.having(Outcome.FLAKY) if not trial.finding or would_fail(trial.finding)
@@ -285,6 +321,16 @@ class Judgement(Exploration):
         return (Validity.YES, Validity.NO, Validity.UNKNOWN, Validity.VACUOUS).index(self.validity)
 
 
+def _merged_parts(earlier_parts: list[Part], later_parts: list[Part]) -> list[Part]:
+    """Return each difference once, from its first trial, or from a later one in which no reply has warned of it."""
+    parts = {(part.name, part.entry): part for part in earlier_parts}
+    for part in later_parts:
+        earlier = parts.setdefault((part.name, part.entry), part)
+        if earlier.follows_failure and not part.follows_failure and earlier.guess == part.guess:
+            parts[part.name, part.entry] = part
+    return list(parts.values())
+
+
 def verdict(result: Judgement) -> tuple[str, str]:
     """Return the word and the headline of the verdict. PASS needs a complete search with nothing to review."""
     validity = result.validity
@@ -296,7 +342,7 @@ def verdict(result: Judgement) -> tuple[str, str]:
         return word, counts_text
     if validity is not Validity.YES:
         return word, f"{_why_unknown(result)}; {counts_text}"
-    if result.new_to_review:
+    if result.new_to_review or result.below_fail_on:
         return "REVIEW", counts_text
     return (word if result.complete else "INCOMPLETE"), counts_text
 
@@ -304,11 +350,14 @@ def verdict(result: Judgement) -> tuple[str, str]:
 def _count_findings(result: Judgement) -> str:
     """Return a text such as "1 new finding and 2 differences to review in 40 trials, besides 3 known"."""
     known_count = sum(finding.is_known for finding in (*result.findings, *result.to_review))
-    new_count = sum(not finding.is_known for finding in result.findings)
+    new_findings = [finding for finding in result.findings if not finding.is_known]
+    new_count = len(new_findings)
     review_count = len(result.new_to_review)
 
     noun = "new finding" if known_count else "finding"
     sentence = count(new_count, noun) if new_count else f"no {noun}"
+    if new_count > 1 and (cause_count := len(result.causes(new_findings))) < new_count:
+        sentence += f" with {count(cause_count, 'cause')}"
     if review_count:
         differences = (
             f"{count(review_count, 'new difference' if result.accepted else 'difference')} to review"
@@ -320,6 +369,8 @@ def _count_findings(result: Judgement) -> str:
     if known_count:
         separator = "," if result.complete else ";"
         sentence += f"{separator} besides {known_count} known"
+    if tolerated_count := len(result.below_fail_on):
+        sentence += f"; {tolerated_count} below --fail-on={result.fail_on}"
     return sentence
 
 
@@ -340,7 +391,7 @@ def _why_unknown(result: Judgement) -> str:
         return f"{count(len(flaky), 'trial')} failed, but the failure was not confirmed"
     if not result.finished:
         return "the exploration was interrupted"
-    return result.recording_problem or _with_flags(result.stopped) or "there are gaps"
+    return result.recording_problem or with_flags(result.stopped) or "there are gaps"
 
 
 def headline(result: Judgement) -> str:
@@ -408,10 +459,12 @@ def merged(result: Judgement) -> list[str]:
         ):
             key = entry.unit, entry.reason
             sizes[key] = sizes.get(key, 0) + entry.size - entry.tried
-    return [f"{unit} that were not explored ({size:,}): {reason}" for (unit, reason), size in sizes.items()]
+    return [
+        f"{amount(size, unit)} needed no trial, because {reason}" for (unit, reason), size in sizes.items()
+    ]
 
 
-def _with_flags(gap: str) -> str:
+def with_flags(gap: str) -> str:
     for argument, flag in _FLAGS.items():
         gap = re.sub(argument, flag, gap)
     return gap
@@ -427,7 +480,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         # Only the findings to review have a `guess`, which says why they may be harmless.
         if group and group[0].guess:
             lines += ["", "To review:"]
-        lines += entry_lines(group, result.first_trial)
+        lines += entry_lines(result.causes(group), result.first_trial)
     all_findings = [*result.findings, *result.to_review]
 
     sections = {
@@ -441,7 +494,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         "Not judged": [case_line(case) for case in result.cases if case.problem],
         "Notes": [*result.warnings, *result.notes, *merged(result), *last_round(result)],
         "Masked, since they vary without faults": [", ".join(result.masks)] if result.masks else [],
-        "Not covered": list(map(_with_flags, result.gaps)) if names_flags else result.gaps,
+        "Not covered": list(map(with_flags, result.gaps)) if names_flags else result.gaps,
     }
     for title, entries in sections.items():
         if entries:
@@ -460,12 +513,20 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
     if result.report:
         lines.append(f"Report: {result.report}")
     lines.append("  ".join(verdict(result)))
+    return "\n".join(without_secrets(result, lines))
 
-    # Hide secrets, but not in the names of findings, entries and cases.
-    parts = [part for finding in all_findings for part in finding.parts]
+
+def full_summary(result: Judgement) -> str:
+    """Format all of a result for the command line, as -v shows it."""
+    return summary(result, names_flags=True)
+
+
+def without_secrets(result: Judgement, lines: Iterable[str]) -> list[str]:
+    """Hide the secrets in lines, but not in the names of findings, entries and cases."""
+    parts = [part for finding in (*result.findings, *result.to_review) for part in finding.parts]
     names = {part.name for part in parts} | {part.entry for part in parts}
     names |= {*result.unmet, *(f"{case.name}:" for case in result.cases)}
-    return "\n".join(_visible_with(names, line) for line in lines)
+    return [_visible_with(names, line) for line in lines]
 
 
 def _brief_lines(findings: Iterable[Finding]) -> list[str]:

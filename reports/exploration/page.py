@@ -11,7 +11,7 @@ from pathlib import Path
 
 from markupsafe import Markup, escape
 
-from crosswind.reports.exploration import coverage, excerpt, judgement, race_text, text
+from crosswind.reports.exploration import coverage, excerpt, judgement, overview, race_text, remedies, text
 from crosswind.reports.exploration.diagram import diagram
 from crosswind.reports.exploration.for_ci import by_status
 from crosswind.reports.exploration.grouping import grouped_failures
@@ -56,6 +56,8 @@ def write_report(result: Exploration, parent: Path) -> Path:
         race_text=race_text,
         diagram=diagram,
         excerpt=excerpt,
+        remedies=remedies,
+        overview=overview,
         by_status=by_status,
         with_code=_with_code,
         times=coverage.times(result),

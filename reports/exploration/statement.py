@@ -35,6 +35,7 @@ class Statement:
     name:   the name of its exchange, such as "UPDATE accounts"
     fault:  the fault that hit it. in_retry: whether the client had sent its request again by then
     place:  the frame that a reader should look at. `remark` says why there is none
+    callers: up to two frames that led to `place`, the nearest first
     stack:  all frames, the innermost first
     """
 
@@ -51,6 +52,11 @@ class Statement:
     place: Frame | None = None
     remark: str = ""
     stack: tuple[Frame, ...] = ()
+    callers: tuple[Frame, ...] = ()
+
+    @property
+    def ends_transaction(self) -> bool:
+        return self.name.startswith(("COMMIT", "ROLLBACK"))
 
     @property
     def commits(self) -> bool:
@@ -83,4 +89,4 @@ class Statement:
         """Return its place, or "line unknown" if that was looked for in vain."""
         if self.place:
             return str(self.place)
-        return "line unknown" if self.remark else ""
+        return "line unknown" if self.remark and not self.ends_transaction else ""

@@ -20,12 +20,34 @@ class TableUse:
     can only raise a rank.
 
     work: {the name of a case: the tables that it changes, without sessions, logs and the like}
+    checked: {the name of a case: the tables that it reads before it adds a row to them}
+    writers: {a table: the actions that add rows to it}
     """
 
     inserted: list[str] = field(default_factory=list)
     read: list[str] = field(default_factory=list)
     changed: list[str] = field(default_factory=list)
     work: dict[str, list[str]] = field(default_factory=dict)
+    checked: dict[str, list[str]] = field(default_factory=dict)
+    writers: dict[str, list[str]] = field(default_factory=dict)
+
+    def note_checks(self, case: str, statements: Iterable[str]) -> None:
+        """Note the tables that one action of a case reads before its first insert. statements: in their order"""
+        read_words: set[str] = set()
+        inserted: set[str] = set()
+        checked = set(self.checked.get(case, ()))
+        for statement in map(str.lower, statements):
+            tables = _inserted_by(statement) - inserted
+            checked |= tables & read_words
+            inserted |= tables
+            if _READS.search(statement):
+                read_words.update(re.findall(r"\w+", statement))
+        self.checked[case] = sorted(checked)
+
+    def note_writer(self, action: str, statements: Iterable[str]) -> None:
+        for statement in map(str.lower, statements):
+            for table in _inserted_by(statement):
+                self.writers[table] = sorted({*self.writers.get(table, ()), action})
 
     def note_work(self, case: str, tables: Iterable[str]) -> None:
         self.work[case] = sorted({*self.work.get(case, ()), *tables})
@@ -37,7 +59,7 @@ class TableUse:
         for statement in map(str.lower, statements):
             if statement.startswith("commit of "):
                 continue
-            inserted.update(map(_last_word, _INSERT.findall(statement)))
+            inserted |= _inserted_by(statement)
             if _READS.search(statement):
                 read.update(re.findall(r"\w+", statement))
             if _CHANGES.search(statement):
@@ -49,10 +71,25 @@ class TableUse:
     def is_read(self, table: str) -> bool:
         return _last_word(table) in self.read
 
+    def is_checked(self, case: str, table: str) -> bool:
+        return _last_word(table) in self.checked.get(case, ())
+
+    def count_writers(self, table: str) -> int:
+        return len(self.writers.get(_last_word(table), ()))
+
+    def has_other_work(self, case: str, table: str) -> bool:
+        """Tell whether a case also changes another table, which the application reads or updates."""
+        others = {_last_word(other) for other in self.work.get(case, ()) if other != table}
+        return not others.isdisjoint({*self.read, *self.changed})
+
     def only_grows(self, table: str) -> bool:
         """Tell whether statements add rows to a table, and none changes or deletes a row."""
         name = _last_word(table)
         return name in self.inserted and name not in self.changed
+
+
+def _inserted_by(statement: str) -> set[str]:
+    return set(map(_last_word, _INSERT.findall(statement)))
 
 
 def _last_word(table: str) -> str:

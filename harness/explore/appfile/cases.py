@@ -56,7 +56,9 @@ class Chooser:
         self._account = account
         self._routes = routes_of(recording.requests)
         self._masked_routes = masked_routes_of(recording.requests)
-        self._statements = frozenset[str]().union(*(request.statements for request in recording.requests))
+        self._statements = frozenset(
+            (route, statement) for request, route in self._routes.items() for statement in request.statements
+        )
         self._keyring = Keyring(recording, rules.timeout_s)
         self._examples = sorted(self._make_examples(), key=lambda example: example.index)
         # The tables with recorded work that a restart has not brought back.

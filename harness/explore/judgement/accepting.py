@@ -8,10 +8,15 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.judgement.actions import Rules
 from crosswind.reports.exploration.baseline import USUAL_FILE, Baseline
 from crosswind.reports.exploration.judgement import Judgement
+from crosswind.reports.exploration.rank import Rank
 
 
 def open_baseline(result: Judgement, rules: Rules) -> None:
-    """Give the result its baseline, if the rules name one. Raises PlanError."""
+    """Give the result its baseline, if the rules name one, and the rank from which findings fail. Raises PlanError."""
+    if rules.fail_on is not None:
+        if rules.fail_on not in list(Rank):
+            raise PlanError(f'fail_on={rules.fail_on!r:.40}: expected "high", "medium" or "low"')
+        result.fail_on = Rank(rules.fail_on)
     if rules.baseline is None:
         if rules.accept:
             raise PlanError(f"accept needs a baseline to write to; name one, as in --baseline {USUAL_FILE}")

@@ -75,7 +75,7 @@ class Case:
     locate:   a function that replays actions to find the state from which the case starts. It gets the `Bench` when
               the case is due, and returns the case to try, with the same name. It may raise `LeftOut`
     variant:  tells apart cases of the same actions, such as "after one run". The names of findings do not have it
-    recorded_statements: those of all requests of its recording. They show which tables the application reads
+    recorded_statements: (route, statement) for all requests of its recording. They show how tables are used
     """
 
     actions: tuple[Action, ...]
@@ -86,7 +86,7 @@ class Case:
     locate: Callable[[Any], Case] | None = None
     variant: str = ""
     credentials: Credentials | None = None
-    recorded_statements: frozenset[str] = frozenset()
+    recorded_statements: frozenset[tuple[str, str]] = frozenset()
 
     @property
     def name(self) -> str:
@@ -133,6 +133,7 @@ class Rules:
     known:     the names of the findings that do not fail the exploration
     baseline:  the file of accepted differences. Each difference that it lacks fails; a missing file is empty
     accept:    whether to add the differences of this exploration to `baseline`
+    fail_on:   the lowest rank of a finding that fails the exploration: "high", "medium" or "low". None: each fails it
     """
 
     prepare: Callable[[App], object] | None = None
@@ -146,6 +147,7 @@ class Rules:
     baseline: str | Path | None = None
     accept: bool = False
     late_watch_s: float | None = None
+    fail_on: str | None = None
 
 
 def folder(app: App) -> Path:

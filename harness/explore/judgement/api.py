@@ -47,7 +47,7 @@ from crosswind.harness.explore.state.stores import expect_drivers
 from crosswind.harness.scripted import App, start
 from crosswind.harness.scripted.clusters import links_to_decrypt
 from crosswind.reports.account import Account, Effect
-from crosswind.reports.exploration.judgement import Judgement, summary
+from crosswind.reports.exploration.judgement import Judgement, full_summary, summary
 from crosswind.reports.exploration.order import RACE
 from crosswind.reports.exploration.result import (
     BLIND_SPOTS,
@@ -78,6 +78,7 @@ def explore_cases(
     watch: Watch = SideEffects,
     folder: Path | None = None,
     on_start: Callable[[Judgement], None] | None = None,
+    describe: Callable[[Judgement], str] = full_summary,
     **options: Any,
 ) -> Judgement:
     """Explore cases for the command line, and print the summary. options: the fields of `Options`"""
@@ -92,10 +93,10 @@ def explore_cases(
         command=command,
         watch=watch,
         folder=folder,
-        names_flags=True,
+        describe=describe,
         on_start=on_start,
     )
-    print(summary(result, names_flags=True), flush=True)
+    print(describe(result), flush=True)
     return result
 
 
@@ -110,7 +111,7 @@ def search_cases(
     command: Callable[[Case], str],
     watch: Watch = SideEffects,
     folder: Path | None = None,
-    names_flags: bool = False,
+    describe: Callable[[Judgement], str] = summary,
     on_start: Callable[[Judgement], None] | None = None,
 ) -> Judgement:
     """Explore the cases, write the report, and return the result. Raises PlanError and ClusterError.
@@ -120,7 +121,7 @@ def search_cases(
     faults:  by default all faults, except probably redundant ones. With "race" alone, only races are explored
     command: returns the shell command that explores one case again
     folder:  the user's project, if the actions are commands or recorded requests
-    names_flags: whether the summary after Ctrl-C names flags instead of arguments
+    describe: returns the summary that is printed after Ctrl-C or an error
     on_start: gets the result before the search fills it, so that the caller has the findings even after an error
     """
     trial, limits = options.trial, limits_of(options.fail_fast, options.time_limit_s, _GRACE_S)
@@ -152,7 +153,7 @@ def search_cases(
     sizes = [2] if is_order or not names else [1] if trial else [1, 2]
     job_count = _job_count(options, described, is_recorded=callable(cases))
     with (
-        reporting(result, lambda: summary(result, names_flags=names_flags)),
+        reporting(result, lambda: describe(result)),
         closing(Progress(result, limits, lists_trials=False)) as progress,
     ):
         shared = Shared(

@@ -12,9 +12,15 @@ from crosswind.reports.exploration.result import Message
 
 
 def note_case(result: Judgement, case: Case, messages: Iterable[Message], work: Iterable[Fact]) -> None:
-    """Note a case before its first trial is added. messages, work: those of its runs without faults"""
-    statements = {message.statement or message.label for message in messages if not message.routine}
-    result.table_use.learn(statements | case.recorded_statements)
+    """Note a case before its first trial is added. messages, work: those of one action, alone and without faults"""
+    statements = [message.statement or message.label for message in messages if not message.routine]
+    result.table_use.learn({*statements, *(statement for _, statement in case.recorded_statements)})
+    result.table_use.note_checks(case.name, statements)
+    for route, statement in case.recorded_statements:
+        result.table_use.note_writer(route, [statement])
+    # In a race of two different commands, these statements may be those of either.
+    if not case.recorded_statements and len({action.name for action in case.actions}) == 1:
+        result.table_use.note_writer(case.actions[0].name, statements)
 
     lasting_work = [fact for fact in work if fact.kind != "touch" and not fact.change.expires]
     tables = {fact.table for fact in lasting_work if not words.is_bookkeeping(fact)}

@@ -97,6 +97,9 @@ def _evidence(differences: list[Difference], *, after_failure: bool) -> Evidence
         after_failure=after_failure,
         only_new_rows=all(difference.got and difference.got.kind == "insert" for difference in differences),
         has_amount=any(words.has_amount(difference.fact) for difference in differences),
+        effect=first.effect,
+        only_whole_rows=all(difference.fact.kind == "insert" for difference in differences),
+        is_named_like_history=words.is_named_like_history(first.table),
     )
 
 

@@ -293,7 +293,7 @@ class CaseSource:
         whole = self._shared.result
         trial.case = self.case.title
         if finding := whole.add(trial, text.command(self._result, trial), rig.rules.known):
-            self._shared.progress.say(found_line(finding))
+            self._shared.progress.announce(found_line(finding))
         if trial.finding and trial.outcome is Outcome.FAIL:
             rig.confirmed.update(trial.finding.names)
             # With a baseline, the order must not depend on what has been accepted.
@@ -347,7 +347,7 @@ class CaseSource:
             self._merge()
             if not self.entry.problem:
                 self._judge(is_cut_short=bool(self._result.stopped) or not self._source.is_done)
-        self._shared.progress.say(case_line(self.entry))
+        self._shared.progress.add_to_log(case_line(self.entry))
 
     def _merge(self) -> None:
         whole, result = self._shared.result, self._result

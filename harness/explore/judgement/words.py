@@ -22,6 +22,9 @@ _SESSIONS = _words(r"sess|sessions?")
 _OF_A_SESSION = _words(r"expir\w*|token|key|sid|data|secret|payload|user_?agent")
 _LIMITS = _words(r"rate_?limit\w*|rate|rl|limiter|throttl\w*|token_?bucket")
 _LOGS = _words(r"(?:audit|event|access|change)?logs?|log_?entry|history")
+_HISTORIES = _words(
+    r"histor(?:y|ies)|events?|activit(?:y|ies)|journals?|revisions?|versions|changes|timeline|trail|audit\w*|logs?"
+)
 _BY_PRODUCTS = re.compile(r"(?i)(?:^|[/._-])(?:logs?|caches?|te?mp|lock|pid|sessions?)(?:/|$)|/sess_")
 _AUDITS = _words(r"audit\w*|attempts")
 _AMOUNT = _words(r"amount|price|cents|cost|fee|quantity|qty|points|credits|hours")
@@ -116,6 +119,10 @@ def only_delete(requests: Sequence[str], facts: Sequence[Fact]) -> bool:
 
 def has_amount(fact: Fact) -> bool:
     return any(value and _AMOUNT.search(name) for name, value in (fact.change.new or {}).items())
+
+
+def is_named_like_history(table: str) -> bool:
+    return bool(_HISTORIES.search(table) or _LOGS.search(table))
 
 
 def _is_by_product(fact: Fact) -> bool:

@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import cache, cached_property
 from pathlib import Path
 
+from crosswind.harness.explore.lines.senders import Senders
 from crosswind.reports.exploration.excerpt import excerpt_of
 from crosswind.reports.exploration.result import Trial
 from crosswind.reports.exploration.statement import Frame, Statement
@@ -21,6 +22,7 @@ _PACKAGES = ("site-packages", "dist-packages", "node_modules", "vendor", "vendor
 # Matches the path of an installed file up to the name of its package. The second branch is for a Go module, whose path
 # has a version, as in "github.com/lib/pq@v1.10.9/conn.go". It matches the empty text, so nothing is cut off.
 _INSTALLED = re.compile(rf".*/(?:{'|'.join(_PACKAGES)}|usr/share/(?:php|nodejs))/|(?=.*@v\d)")
+_GO_MODULE = re.compile(r"@v\d.*\.go$")
 _STANDARD = re.compile(r"^(<|GOROOT/|javax?/|jdk/|sun/|kotlin/)|/lib(64)?/(python\d|ruby/)")
 _CROSSWIND = tuple(
     f"{Path(__file__).resolve().parents[3] / package}/" for package in ("harness", "clusters", "system")
@@ -51,10 +53,8 @@ class Places:
     def __init__(self, folder: Path) -> None:
         self._folder = folder.resolve()
         self._frame = cache(self._find_frame)
-        # {the innermost frames of the user's: {the frame that called them: the statements that it sent}}
-        self._statements_by_caller: dict[tuple[Frame, ...], dict[Frame, set[str]]] = defaultdict(
-            lambda: defaultdict(set)
-        )
+        self._own_frames = Senders()
+        self._all_frames = Senders()
 
     def with_stacks(self, trial: Trial) -> list[Statement]:
         """Return the statements to show for a trial, each with the stack of its message, or the reason why it has none.
@@ -63,6 +63,7 @@ class Places:
         """
         stacks = {}
         reasons = {}
+        requests = trial.finding.subject.split("+") if trial.finding else []
         for message in trial.messages:
             if not message.stack:
                 continue
@@ -73,9 +74,9 @@ class Places:
             stack = tuple(self._frame(*raw_frame) for raw_frame in raw_frames)
             stacks[message.exchange] = stack
             if not message.routine:
-                frames = _user_frames(stack)
-                for depth, caller in enumerate(frames):
-                    self._statements_by_caller[frames[:depth]][caller].add(message.statement or message.label)
+                text = message.statement or message.label
+                self._own_frames.add(_user_frames(stack), text, requests)
+                self._all_frames.add(_application_frames(stack), text, requests)
         return [
             replace(
                 statement,
@@ -86,30 +87,24 @@ class Places:
         ]
 
     def with_place(self, statement: Statement) -> Statement:
-        """Return a statement with the frame to show, or with the reason why there is none."""
-        if frames := _user_frames(statement.stack):
-            # Show the innermost frame, but skip those of helpers such as `execute(sql)`, which send what they get.
-            depth = 0
-            while depth + 1 < len(frames) and self._is_helper(frames[: depth + 1]):
-                depth += 1
-            return replace(statement, place=frames[depth], remark=f"through {frames[0]}" if depth else "")
+        """Return a statement with the frames to show, or with the reason why there are none."""
+        # A framework or the end of a block sends the COMMIT, so its line says nothing about the bug.
+        if statement.ends_transaction:
+            return replace(statement, remark="")
         if not statement.stack:
             return replace(statement, remark=statement.remark or "no stack was taken")
 
-        # No frame is in the user's project, but the application may be installed like a library. Take the innermost
-        # frame that belongs neither to the standard library nor to a database driver.
-        candidates = (frame for frame in _request_frames(statement.stack) if not _STANDARD.search(frame.file))
-        place = next((frame for frame in candidates if not _DRIVERS.search(frame.file)), None)
-        # A framework usually sends the COMMIT by itself, so its frame would not be the application's.
-        if place and not statement.name.startswith("COMMIT"):
-            return replace(statement, place=place)
-        return replace(statement, remark="a library sent it, with no frame of your code on the stack")
-
-    def _is_helper(self, frames: tuple[Frame, ...]) -> bool:
-        """Tell whether a line sends whatever it is given: two of its callers have no statement in common."""
-        return any(
-            a.isdisjoint(b) for a, b in itertools.combinations(self._statements_by_caller[frames].values(), 2)
-        )
+        frames = _user_frames(statement.stack)
+        senders = self._own_frames
+        # The application may be installed like a library, and the project has at most the file that starts it.
+        if all(map(self._all_frames.is_on_nearly_all_stacks, frames)):
+            frames = _application_frames(statement.stack)
+            senders = self._all_frames
+        if not frames:
+            return replace(statement, remark="a library sent it, with no frame of your code on the stack")
+        place, *callers = senders.deciding_frames(frames)
+        remark = f"through {frames[0]}" if place != frames[0] else ""
+        return replace(statement, place=place, callers=tuple(callers), remark=remark)
 
     def _find_frame(self, file: str, line: int, function: str, code: str) -> Frame:
         """Convert a raw frame. It counts as the user's if exactly one file of the project fits it."""
@@ -204,3 +199,14 @@ def _request_frames(stack: tuple[Frame, ...]) -> list[Frame]:
 
 def _user_frames(stack: tuple[Frame, ...]) -> tuple[Frame, ...]:
     return tuple(frame for frame in _request_frames(stack) if frame.is_own)
+
+
+def _application_frames(stack: tuple[Frame, ...]) -> tuple[Frame, ...]:
+    """Return the frames that belong neither to the standard library, nor to a database driver or another dependency."""
+    frames = [
+        frame
+        for frame in _request_frames(stack)
+        if frame.is_own or not (_STANDARD.search(frame.file) or _DRIVERS.search(frame.file))
+    ]
+    # In Go, only the paths of dependencies have a version, unless the application was installed as a module too.
+    return tuple(frame for frame in frames if not _GO_MODULE.search(frame.file)) or tuple(frames)

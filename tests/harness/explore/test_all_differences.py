@@ -16,8 +16,9 @@ from crosswind.reports.exploration.for_ci import for_ci
 from crosswind.reports.exploration.judgement import summary
 from crosswind.reports.exploration.page import write_report
 from crosswind.reports.exploration.result import Exploration, Outcome, Point, Trial
+from crosswind.reports.exploration.screen import screen
 from tests.harness.explore.lines.test_ci import RESULT
-from tests.harness.explore.lines.test_explaining import INSERT, trial_of
+from tests.harness.explore.lines.test_explaining import INSERT, causes_of, trial_of
 from tests.harness.explore.test_judgement_baseline import explored, found
 from tests.harness.explore.test_judgement_groups import ORDER, new
 
@@ -36,6 +37,8 @@ def double_order_and_payment():
 def output_of(result, name, folder):
     if name == "terminal":
         return summary(result)
+    if name == "screen":
+        return screen(result)
     if name == "page":
         return re.sub("</?code>", "`", write_report(result, folder).read_text())
     if name == "annotations":
@@ -44,7 +47,7 @@ def output_of(result, name, folder):
     return str(formats[name](for_ci(result)))
 
 
-@pytest.mark.parametrize("output", ["terminal", "page", "json", "junit", "summary", "annotations"])
+@pytest.mark.parametrize("output", ["terminal", "screen", "page", "json", "junit", "summary", "annotations"])
 def test_a_difference_of_a_later_trial_is_shown(output, tmp_path):
     result = explored(double_order(), double_order_and_payment())
     assert [finding.name for finding in result.findings] == [double_order().name]
@@ -57,7 +60,7 @@ def test_a_difference_of_a_later_trial_has_its_row_and_its_trial():
     assert re.search(rf"{DOUBLE_PAYMENT}\n +found +insert amount=40.*\n +expected .*\n +trial +1:", printed)
 
 
-@pytest.mark.parametrize("output", ["terminal", "page", "json", "junit", "summary"])
+@pytest.mark.parametrize("output", ["terminal", "screen", "page", "json", "junit", "summary"])
 @pytest.mark.parametrize("how", ["accept", "known"])
 def test_a_difference_that_is_accepted_is_shown(how, output, tmp_path):
     options = {"known": [double_order().name]}
@@ -68,22 +71,25 @@ def test_a_difference_that_is_accepted_is_shown(how, output, tmp_path):
     assert DOUBLE_PAYMENT in output_of(result, output, tmp_path)
 
 
-def test_a_new_entry_of_the_baseline_is_printed_with_its_row(tmp_path):
+@pytest.mark.parametrize("format_result", [summary, screen])
+def test_a_new_entry_of_the_baseline_is_printed_with_its_row(format_result, tmp_path):
     result = explored(double_order(), double_order_and_payment(), baseline=tmp_path / "a.toml", accept=True)
-    assert "amount=40" in summary(result).partition("Added to the baseline:")[2]
+    assert "amount=40" in format_result(result).partition("Added to the baseline:")[2]
 
 
 @pytest.mark.parametrize("outcome", [Outcome.FAIL, Outcome.FLAKY])
-def test_no_table_hides_behind_many_others(outcome):
+@pytest.mark.parametrize("format_result", [summary, screen])
+def test_no_table_hides_behind_many_others(format_result, outcome):
     rows = [new(f"table_{letter}", amount=1) for letter in "abcdefghi"]
-    printed = summary(explored(found(*rows, *rows, once=tuple(rows)), outcome=outcome))
+    printed = format_result(explored(found(*rows, *rows, once=tuple(rows)), outcome=outcome))
     assert [row.table for row in rows if f"`{row.table}` has the row twice" not in printed] == []
 
 
 def test_a_finding_with_the_cause_of_another_shows_its_differences():
     trials = {case: trial_of("acknowledged", f"A {INSERT}!", f"A {INSERT}", case=case) for case in "ab"}
+    trials["a"].finding.parts = double_order().parts
     trials["b"].finding.parts = double_order_and_payment().parts
-    lines = entry_lines([trial.finding for trial in trials.values()], lambda finding: trials[finding.subject])
+    lines = entry_lines(causes_of(trials), lambda finding: trials[finding.subject])
     assert DOUBLE_PAYMENT in "\n".join(lines).partition("With the same cause:")[2]
 
 

@@ -1,16 +1,20 @@
 """Which statements, frames and remedies a failure shows."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
 from crosswind.clusters.proxies.exchanges.sql import statement_names
 from crosswind.harness.explore.lines.places import Places
-from crosswind.reports.exploration import excerpt
-from crosswind.reports.exploration.finding import Finding, Rule
-from crosswind.reports.exploration.finding_text import by_cause, entry_lines
+from crosswind.reports.exploration import excerpt, remedies
+from crosswind.reports.exploration.causes import by_cause
+from crosswind.reports.exploration.finding import Evidence, Finding, Part, Rule
+from crosswind.reports.exploration.finding_text import entry_lines
 from crosswind.reports.exploration.order import RaceStep
+from crosswind.reports.exploration.rank import ranking_of
 from crosswind.reports.exploration.result import Message, Trial
+from crosswind.reports.exploration.table_use import TableUse
 
 READ = "SELECT n FROM t"
 INSERT = "INSERT INTO t VALUES (?)"
@@ -38,43 +42,108 @@ def trial_of(rule, *rows, stacks=(), case="pay"):
     return trial
 
 
+def causes_of(trials):
+    """Return the causes of {the name of a case: its trial}."""
+    findings = [trial.finding for trial in trials.values()]
+    return by_cause(
+        findings, lambda finding: trials[finding.subject], lambda finding: ranking_of(finding, TableUse())
+    )
+
+
+def subjects_by_cause(trials):
+    return [[finding.subject for finding in cause.findings] for cause in causes_of(trials)]
+
+
 @pytest.mark.parametrize(
     ("remedy", "rule", "rows"),
     [
-        (excerpt.CHECK_THEN_WRITE, "serial", [f"A {READ}", f"B {READ}", f"B {INSERT}", f"A {INSERT}"]),
+        (remedies.CHECK_THEN_WRITE, "serial", [f"A {READ}", f"B {READ}", f"B {INSERT}", f"A {INSERT}"]),
         ("", "serial", [f"A {READ}", f"A {INSERT}", f"B {READ}", f"B {INSERT}"]),
         (
-            excerpt.CHECK_THEN_WRITE,
+            remedies.CHECK_THEN_WRITE,
             "serial",
             [f"A {READ}", f"B {INSERT}", f"B {SET}", f"A {INSERT}", f"A {SET}"],
         ),
-        (excerpt.OVERWRITE, "serial", [f"A {READ}", f"B {UPSERT}", f"A {UPSERT}"]),
-        (excerpt.OVERWRITE, "serial", [f"A {READ}", f"B {SET}", f"A {SET}"]),
-        (excerpt.STALE_CHECK, "serial", [f"A {READ}", f"B {ADD}", f"A {ADD}"]),
+        (remedies.OVERWRITE, "serial", [f"A {READ}", f"B {UPSERT}", f"A {UPSERT}"]),
+        (remedies.OVERWRITE, "serial", [f"A {READ}", f"B {SET}", f"A {SET}"]),
+        (remedies.STALE_CHECK, "serial", [f"A {READ}", f"B {ADD}", f"A {ADD}"]),
         ("", "serial", [f"A {READ} FOR UPDATE", f"B {SET}", f"A {SET}"]),
-        (excerpt.RETRY, "acknowledged", [f"A {INSERT}", f"A {COMMIT}!", f"A {INSERT}", f"A {COMMIT}"]),
+        (remedies.RETRY, "acknowledged", [f"A {INSERT}", f"A {COMMIT}!", f"A {INSERT}", f"A {COMMIT}"]),
         ("", "acknowledged", [f"A {INSERT}!", f"A {SET}"]),
-        (excerpt.TWO_COMMITS, "atomic", [f"A {INSERT}", f"A {COMMIT}", f"A {SET}!"]),
-        (excerpt.TWO_SERVERS, "atomic", [f"A {INSERT}", f"A {COMMIT}", "A LPUSH ?!"]),
-        (excerpt.EARLY_JOB, "serial", [f"A {INSERT}", "A LPUSH ?", f"worker {READ}", f"A {COMMIT}"]),
+        (remedies.TWO_COMMITS, "atomic", [f"A {INSERT}", f"A {COMMIT}", f"A {SET}!"]),
+        (remedies.TWO_SERVERS, "atomic", [f"A {INSERT}", f"A {COMMIT}", "A LPUSH ?!"]),
+        (remedies.EARLY_JOB, "serial", [f"A {INSERT}", "A LPUSH ?", f"worker {READ}", f"A {COMMIT}"]),
         ("", "serial", [f"A {INSERT}", f"A {COMMIT}", "A LPUSH ?", f"worker {READ}"]),
     ],
 )
 def test_a_remedy_needs_its_pattern_and_other_reads_are_folded(remedy, rule, rows):
     noise = ["A SELECT x FROM options"] * 20
-    assert excerpt.cause_of(trial_of(rule, *rows))[0] == remedy
+    assert remedies.cause_of(trial_of(rule, *rows))[0] == remedy
     noisy = trial_of(rule, *noise, *rows, *noise)
-    assert excerpt.cause_of(noisy)[0] == remedy
+    assert remedies.cause_of(noisy)[0] == remedy
     assert {it.table for it in excerpt.excerpt_of(noisy)} <= {"t", "?"}
 
 
 def test_findings_with_one_retried_statement_share_an_entry_and_keep_their_names():
     sent = {"a": INSERT, "b": ADD, "c": INSERT}
     trials = {case: trial_of("acknowledged", f"A {it}!", f"A {it}", case=case) for case, it in sent.items()}
-    given = [trial.finding for trial in trials.values()], lambda it: trials[it.subject]
-    assert [[it.subject for it in group] for group in by_cause(*given)] == [["a", "c"], ["b"]]
-    names = [it.split()[1] for it in entry_lines(*given) if "Name:" in it]
-    assert names == [f"acknowledged:{it}:t" for it in "acb"]
+    assert subjects_by_cause(trials) == [["a", "c"], ["b"]]
+    lines = entry_lines(causes_of(trials), lambda finding: trials[finding.subject])
+    names = [line.split()[1] for line in lines if "Name:" in line]
+    assert names == [f"acknowledged:{case}:t" for case in "acb"]
+
+
+def race_with_duplicate_key(case="pay", outcome="duplicate key"):
+    trial = trial_of("serial", f"A {READ}", f"B {READ}", f"B {INSERT}", f"A {INSERT}", case=case)
+    trial.finding = Finding(Rule.SERIAL, case, "", ["error"], trials=["one"])
+    trial.messages[-1] = replace(trial.messages[-1], server_error=outcome)
+    return trial
+
+
+@pytest.mark.parametrize(
+    ("outcome", "remedy"),
+    [
+        ("duplicate key", remedies.DUPLICATE_KEY),
+        ("foreign key violation", remedies.BROKEN_CONSTRAINT),
+        ("", remedies.CHECK_THEN_WRITE),
+    ],
+)
+def test_a_constraint_that_has_stopped_the_write_is_not_recommended(outcome, remedy):
+    assert remedies.cause_of(race_with_duplicate_key(outcome=outcome))[0] == remedy
+
+
+def test_a_constraint_does_not_excuse_the_work_beside_it():
+    trial = race_with_duplicate_key()
+    name = "serial:pay:credits"
+    trial.finding.parts.append(Part(name, "credits:doubled", "", evidence=Evidence("credits", "postgres")))
+    assert remedies.cause_of(trial)[0] == remedies.WORK_BESIDE_CONSTRAINT
+
+
+def test_an_insert_that_ignores_conflicts_has_its_index_already():
+    insert = f"{INSERT} ON CONFLICT DO NOTHING"
+    trial = trial_of("serial", f"A {READ}", f"B {READ}", f"B {insert}", f"A {insert}")
+    assert remedies.cause_of(trial)[0] == remedies.WORK_BESIDE_CONSTRAINT
+
+
+def test_a_retry_that_a_key_has_rejected_needs_no_key():
+    trial = trial_of("acknowledged", f"A {INSERT}!", f"A {INSERT}")
+    trial.messages[-1] = replace(trial.messages[-1], server_error="duplicate key")
+    assert remedies.cause_of(trial)[0] != remedies.RETRY
+
+
+def test_the_errors_of_one_constraint_are_one_cause():
+    trials = {case: race_with_duplicate_key(case) for case in ("a+a", "a+b")}
+    [cause] = causes_of(trials)
+    assert cause.reason == "a constraint of `t` stopped the write, so the data is right"
+
+
+def test_races_at_different_statements_stay_apart():
+    writes = {"a+a": SET, "b+b": INSERT, "a+c": SET}
+    trials = {
+        case: trial_of("serial", f"A {READ}", f"B {write}", f"A {write}", case=case)
+        for case, write in writes.items()
+    }
+    assert subjects_by_cause(trials) == [["a+a", "a+c"], ["b+b"]]
 
 
 @pytest.fixture
@@ -118,6 +187,87 @@ def test_a_function_that_passes_statements_on_gives_way_to_its_callers(places):
     assert places([READ, helper, first], [READ, helper, second]) == ["api/views.py:1"] * 2
 
 
-def test_the_line_that_started_the_server_is_not_blamed_for_a_commit(places):
+def test_the_line_that_started_the_server_is_not_blamed(places):
     server = ["/usr/lib/python3.11/socketserver.py", 7, "serve_forever", "handle()"]
-    assert places([COMMIT, DRIVER, server, ["/app/views.py", 3, "<module>", "three"]]) == ["line unknown"]
+    assert places([SET, DRIVER, server, ["/app/views.py", 3, "<module>", "three"]]) == ["line unknown"]
+
+
+def test_nothing_is_said_about_the_line_of_a_commit(places):
+    frame = ["/app/views.py", 3, "", "three"]
+    assert places([SET, frame], [COMMIT, frame]) == ["api/views.py:3", ""]
+
+
+def shown_frames(folder, stacks, case="pay"):
+    """Return the frames that are shown for the last of some stacks. Each is a text such as "db.py:1 views.py:7"."""
+    raw_stacks = [
+        [[file, int(line), "", ""] for file, line in (frame.split(":") for frame in stack.split())]
+        for stack in stacks
+    ]
+    rows = [f"A UPDATE t SET column_{'x' * number} = ?" for number in range(len(stacks))]
+    trial = trial_of("atomic", *rows[:-1], f"{rows[-1]}!", stacks=raw_stacks, case=case)
+    places = Places(folder)
+    statement = places.with_place(places.with_stacks(trial)[-1])
+    return " ".join(map(str, (statement.place, *statement.callers)))
+
+
+@pytest.fixture
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("db.py", "models.py", "views.py", "web.py", "index.php"):
+        (tmp_path / name).write_text("code\n" * 20)
+    return tmp_path
+
+
+@pytest.mark.parametrize(
+    ("stacks", "shown"),
+    [
+        pytest.param(
+            ["db.py:1 db.py:2 views.py:1", "db.py:1 db.py:2 views.py:2"], "views.py:2", id="two helpers"
+        ),
+        pytest.param(
+            ["db.py:1 db.py:2 views.py:1", "db.py:1 db.py:2 views.py:2", "db.py:1 db.py:3 views.py:3"],
+            "views.py:3",
+            id="a method of the database class that has one caller",
+        ),
+        pytest.param(
+            ["views.py:1 web.py:1", "views.py:2 web.py:1", "views.py:3 web.py:1"],
+            "views.py:3 web.py:1",
+            id="one file has all statements",
+        ),
+        pytest.param(
+            [f"views.py:9 views.py:{line} web.py:1" for line in (1, 2, 3)],
+            "views.py:3 web.py:1",
+            id="one file has the helper and its callers",
+        ),
+        pytest.param(
+            ["models.py:1 views.py:1", "models.py:1"], "models.py:1", id="a stack that is cut short"
+        ),
+        pytest.param(
+            ["models.py:1 models.py:2 views.py:1 web.py:1"],
+            "models.py:1 models.py:2 views.py:1",
+            id="up to three",
+        ),
+        pytest.param(
+            ["example.com/trace@v1.2.0/conn.go:5 shop/store/orders.go:7 example.com/mux@v2.0.0/mux.go:9"],
+            "shop/store/orders.go:7",
+            id="a Go dependency",
+        ),
+        pytest.param(
+            [f"shop/driver/wrap.go:5 shop/store/orders.go:{line}" for line in (7, 8)],
+            "shop/store/orders.go:8",
+            id="a wrapper in an installed application",
+        ),
+        pytest.param(
+            [f"/opt/wiki/Page.php:{line} index.php:1" for line in range(1, 10)],
+            "/opt/wiki/Page.php:9 index.php:1",
+            id="the project only starts the application",
+        ),
+    ],
+)
+def test_the_line_is_where_the_application_decides(project, stacks, shown):
+    assert shown_frames(project, stacks) == shown
+
+
+def test_a_caller_of_all_requests_is_left_out(project):
+    stacks = ["models.py:1 views.py:1 web.py:1", "models.py:2 views.py:2 web.py:1"]
+    assert shown_frames(project, stacks, case="pay+refund") == "models.py:2 views.py:2"
