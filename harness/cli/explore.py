@@ -7,6 +7,7 @@ import shlex
 import signal
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,8 @@ from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.reports.exploration.for_ci import for_ci
 from crosswind.reports.exploration.judgement import Judgement
+from crosswind.reports.exploration.rank import Rank
+from crosswind.reports.exploration.screen import terminal_text
 from crosswind.reports.secrets import hide
 
 # A single trial depends on these flags, so the command that repeats it keeps them.
@@ -40,6 +43,7 @@ _HANDLED_HERE = (
     "known",
     "baseline",
     "accept",
+    "fail_on",
     "may_reach",
     "no_keep_ports",
 )
@@ -100,6 +104,11 @@ def _add_ci_flags(parser: argparse.ArgumentParser) -> None:
         help="the file of accepted differences; each one that it lacks fails",
     )
     add("--accept", action="store_true", help="add what this run finds to the baseline")
+    add(
+        "--fail-on",
+        choices=[rank.value for rank in Rank],
+        help="fail only on findings of this rank or a higher one; the others are still printed (default: on all)",
+    )
     add(
         "--shard",
         metavar="K/N",
@@ -183,6 +192,7 @@ def run(flags: argparse.Namespace) -> int:
     # far are available even if it raises.
     started_results: list[Judgement] = []
     options["on_start"] = started_results.append
+    options["describe"] = partial(terminal_text, is_verbose=bool(flags.verbosity))
     # An empty command stands for a recording in the browser, and None for no recording.
     command_to_record = [] if flags.record else command
 
@@ -225,6 +235,7 @@ def _overridden_by_flags(app_file: AppFile, flags: argparse.Namespace) -> AppFil
         known=[*app_file.rules.known, *flags.known],
         baseline=flags.baseline or app_file.rules.baseline,
         accept=flags.accept,
+        fail_on=flags.fail_on,
     )
     further_hosts = (flags.may_reach or "").replace(",", " ").split()
     may_reach = [*app_file.may_reach, *further_hosts]

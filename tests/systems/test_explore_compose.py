@@ -54,7 +54,7 @@ def test_a_recorded_script_shows_a_doubled_row_a_lost_job_and_a_race(explore, sh
     )
     cases = ("POST /orders/book", "POST /coupons/*+POST /coupons/*")
     flags = ("--faults=lose-reply", "--only=INSERT orders|BRPOP -> ok")
-    code, said = explore("compose.yml", *cases, *flags, "--", "sh", "e2e.sh")
+    code, said = explore("compose.yml", *cases, *flags, "-v", "--", "sh", "e2e.sh")
     assert code == 1, said
     assert sorted(re.findall(r"Name: +(.*)", said)) == [
         "acknowledged:POST /orders/book:invoices:missing",

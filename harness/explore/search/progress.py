@@ -16,7 +16,7 @@ from crosswind.harness.explore.search.stopping import Limits
 from crosswind.harness.status_line import StatusLine
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.result import Exploration, Outcome, Trial
-from crosswind.reports.words import visible
+from crosswind.reports.words import shorten, visible
 
 # A log of CI that is silent for longer looks like a hang.
 SILENT_S = 10.0
@@ -66,6 +66,16 @@ class Progress:
         self._line.clear()
         self._printed_s = time.monotonic()
         print(f"{visible(line)}\n", end="", flush=True)
+
+    def announce(self, line: str) -> None:
+        """Print news that the summary will have in full. A terminal gets only what fits into one line."""
+        self.say(shorten(line, self._line.width) if sys.stdout.isatty() else line)
+
+    def add_to_log(self, line: str) -> None:
+        """Print a line that a log of CI should have, but that would push the findings off a terminal's screen."""
+        log.info("%s", line)
+        if not sys.stdout.isatty():
+            self.say(line)
 
     def doing(self, what: str, *, is_repetition: bool = False) -> None:
         """Show the work that is about to begin. Raises Stopped instead if the search has reached a limit."""

@@ -130,7 +130,7 @@ def explore(app, toml, arguments, *, is_fixed, machine=()):
     variables = (
         f"DOCKER_CONFIG=${{DOCKER_CONFIG:-~/.docker}} FIXED={'yes' if is_fixed else 'no'} HOME={app.parent}"
     )
-    code, output = run(f"{variables} {shlex.join(machine)} crosswind explore app.toml {arguments}", app)
+    code, output = run(f"{variables} {shlex.join(machine)} crosswind explore app.toml -v {arguments}", app)
     assert code == int(not is_fixed), output
     return sorted(re.findall(r"Name: +(.*)", output)), output
 
