@@ -59,6 +59,7 @@ nav:
       - docs/cluster.md
       - docs/cluster-jobs.md
   - How-to:
+      - docs/triage.md
       - docs/ci.md
       - docs/hunt.md
       - docs/scripted-tests.md

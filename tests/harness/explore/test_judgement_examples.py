@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.explore.appfile.test_command import run
+
 pytestmark = pytest.mark.systems
 EXAMPLES = Path(__file__).parents[3] / "examples"
 # {file: the arguments of `crosswind explore`, and the names of its findings}
@@ -34,7 +36,7 @@ def explore(file, arguments, directory, **env):
     for program in ("curl", "psql", "redis-server", "node", "mysql"):
         if not shutil.which(program):
             pytest.skip(f"needs {program}")
-    command = [sys.executable, "-m", "crosswind", "explore", EXAMPLES / file, *arguments]
+    command = [sys.executable, "-m", "crosswind", "explore", EXAMPLES / file, "-v", *arguments]
     done = subprocess.run(
         command, cwd=directory, env=os.environ | env, capture_output=True, text=True, check=False
     )
@@ -60,3 +62,14 @@ def test_celery_loses_a_job(tmp_path):
     code, [name] = explore("celery_jobs/app.toml", arguments, tmp_path)
     assert code == 1
     assert re.fullmatch("acknowledged:order:redis:celery-task-meta.*:missing", name)
+
+
+@pytest.mark.long
+def test_the_help_desk_has_the_first_screen_of_the_manual(tmp_path):
+    page = (EXAMPLES.parent / "docs/triage.md").read_text(encoding="utf-8")
+    command, shown = re.search(r"^\$ (.*)\n…\n((?s:.*?))    Repeat", page, re.MULTILINE).groups()
+    shutil.copytree(EXAMPLES / "helpdesk", tmp_path, dirs_exist_ok=True)
+    code, output = run(f"COLUMNS=110 {command}", tmp_path)
+    assert code == 1, output
+    assert shown in output, output
+    assert "FAIL  5 findings with 4 causes" in output, output

@@ -61,7 +61,7 @@ def test_the_guide_leads_to_a_finding(tmp_path):
     assert run(new, tmp_path)[0] == 0
     code, said = run(first, tmp_path)
     assert code == 1, said
-    assert re.search(r"```\n(acknowledged.*?)```", GUIDE, re.DOTALL)[1] in said, said
+    assert re.search(r"```\n(1\. high.*?)```", GUIDE, re.DOTALL)[1] in said, said
     assert whole.split()[:4] == ["crosswind", "explore", "app.toml", "#"]  # the wheel's tests run this one
     assert run(race, tmp_path)[0] == 0
     code, said = run(recorded, tmp_path)
