@@ -239,7 +239,8 @@ class System:
     requires: Mapping[str, str]
     """`{a program, a Python package or a file (with a slash): the command that installs it}`."""
     failover_s: float | None
-    """How long the system takes to notice a failure and go on. Faults last long enough for that. Default: 0.6."""
+    """How long the system takes to notice a failure and go on. The lengths of faults grow with it, though a
+    single fault may be shorter. Default: 0.6."""
     has_replicas: bool
     """False if each piece of data is on one node only. Then a stall while a node is away only gets a warning."""
     start_s: float | None
