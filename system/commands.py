@@ -62,7 +62,7 @@ class Shell:
         else:
             mode = source.stat().st_mode & 0o777
             data = source.read_bytes()
-            # A program that runs cannot be overwritten, but it can be replaced.
+            # The file of a running program cannot be overwritten, so the script removes the old file first.
             script = (
                 f'mkdir -p -- "$(dirname -- "$1")" && rm -f -- "$1" && cat >"$1" && chmod {mode:o} -- "$1"'
             )

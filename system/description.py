@@ -113,9 +113,9 @@ class Description:
             if value is not None:
                 attributes[name] = value
 
-        # A SQL client brings maintenance actions that change the schema. A system that Crosswind includes gets them
-        # besides its own actions. It cannot list them itself, since a user's subclass may replace its client by one
-        # that is not a SqlClient. A user's system gets them only if it lists no maintenance actions.
+        # A SQL client brings maintenance actions that change the schema. A user's system gets these actions only if it
+        # lists no maintenance actions itself. A system that comes with Crosswind gets them in addition to its own.
+        # Such a system cannot simply list them, because a user's subclass may have a client that is not a SqlClient.
         if _is_sql(attributes.get("Client")):
             is_included = _class_of(system).__module__.startswith("crosswind.system.")
             if is_included or "maintenance" not in attributes:
@@ -125,7 +125,8 @@ class Description:
         # an object that starts its nodes, and gets a description of its own.
         parts = {}
         roles = attributes.get("roles")
-        if attributes.keys().isdisjoint(("start", "compose", "nodes")) and isinstance(roles, Mapping):
+        roles_define_nodes = attributes.keys().isdisjoint(("start", "compose", "nodes"))
+        if roles_define_nodes and isinstance(roles, Mapping):
             parts = {role: cls.of(_instantiate_if_built_in(part)) for role, part in roles.items()}
         return cls(system, parts, **attributes)
 
@@ -297,8 +298,9 @@ def _misspelled(
     classes = [base for base in own_class.__mro__ if base is own_class or not _is_from_library(base)]
     object_attributes = dict(getattr(source, "__dict__", {}))
 
-    # A name is no typo if the same class or a subclass also defines the correct name. A base class that defines it does
-    # not excuse the typo. So go from the subclass to its bases, and collect the names on the way.
+    # A name such as `strat` is not a typo if the same class, or a subclass, also defines the correct name `start`.
+    # If only a base class defines `start`, then `strat` is still reported. So the loop goes from the subclass up to
+    # its bases, and `defined_names` has the names of the classes that it has visited so far.
     warnings: list[str] = []
     defined_names: set[str] = set()
     for cls in classes:
@@ -309,8 +311,8 @@ def _misspelled(
         for name, value in attributes.items():
             if name.startswith("_") or name in known_names or name in helper_names:
                 continue
-            unused_names = (known for known in known_names if known not in defined_names)
-            intended_name = _intended_name(name, value, unused_names, methods_only=methods_only)
+            undefined_names = (known for known in known_names if known not in defined_names)
+            intended_name = _intended_name(name, value, undefined_names, methods_only=methods_only)
             # An attribute that the class's own code uses is a helper, however close its name is to a known one.
             if intended_name and not is_used(name, classes):
                 warnings.append(f"{title}.{name} {UNKNOWN}; did you mean {intended_name}?")

@@ -99,7 +99,7 @@ class Etcd(System):
             f"--initial-cluster-state={'existing' if node.joins else 'new'}",
             f"--snapshot-count={self.snapshot_entries}",
         ]
-        # Limit the entries that are kept for slow followers too, if this version has a flag for that.
+        # After a snapshot, etcd keeps some entries for slow followers. Limit their number, if this version allows it.
         if flags := catch_up_flags(program):
             command.append(f"{flags[0]}={self.snapshot_entries}")
         return command
@@ -328,7 +328,8 @@ class Watch:
             raise
         # A watch may be silent for any time, so its reads get no timeout.
         self._socket.settimeout(None)
-        # Keepalives reveal a connection whose other end was lost in a fault. It must not look like a stalled watch.
+        # A fault may break the connection without closing it. TCP keepalives turn that into an error. Without them,
+        # the broken connection would look like a watch for which etcd has stopped sending events.
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
             self._socket.setsockopt(socket.IPPROTO_TCP, option, 1)
@@ -343,8 +344,8 @@ class Watch:
                 answer = self._answers.get(block=not events, timeout=POLL_S)
                 result = answer.get("result", {})
                 events += result.get("events", ())
-                if oldest := int(result.get("compact_revision", 0)):
-                    self._error = Compacted(oldest)
+                if oldest_revision := int(result.get("compact_revision", 0)):
+                    self._error = Compacted(oldest_revision)
                 # An answer without a result is an error, such as the one that `_read` adds when the connection closes.
                 elif not result or result.get("canceled"):
                     self._error = ConnectionError(f"the watch ended: {answer.get('error', answer)}")
@@ -416,7 +417,8 @@ def post(connection: http.client.HTTPConnection, path: str, request: dict[str, A
     if message in REFUSED:
         # etcd gives these errors only for a request that had no effect.
         raise Fail(message)
-    raise ConnectionError(message)  # such as "etcdserver: request timed out": it may still happen
+    # After other errors, such as "etcdserver: request timed out", the request may still take effect.
+    raise ConnectionError(message)
 
 
 def ask(address: Address, path: str, request: dict[str, Any]) -> dict[str, Any]:

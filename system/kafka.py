@@ -56,7 +56,7 @@ class Kafka(System):
             "controller.quorum.fetch.timeout.ms": 3000,
             # After this time, a broker that has found no controller exits.
             "initial.broker.registration.timeout.ms": 300_000,
-            # By default, these take 10 to 30 s.
+            # The defaults of the following settings are between 10 and 30 s.
             "replica.lag.time.max.ms": 3000,
             "replica.socket.timeout.ms": 3000,
             "request.timeout.ms": 3000,
@@ -110,8 +110,8 @@ class Kafka(System):
         def close(self) -> None:
             self.producer.purge()
             if self.is_member:
-                # `close` can hang in a rebalance (librdkafka's issue 4041), and then keeps the GIL from all threads.
-                # So a member only leaves its group.
+                # The consumer's `close` can hang in a rebalance (librdkafka's issue 4041). It then holds the GIL,
+                # which stops all threads. So a consumer that is a member of a group only leaves the group.
                 with suppress(self.library.KafkaException):
                     self.consumer.unsubscribe()
                     self.consumer.consume(500, LEAVE_S)

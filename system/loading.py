@@ -94,8 +94,8 @@ def word_of(thing: Any) -> str:
 
     reference = Reference(f"{shown_path}:{definition.__name__}")
     reference.thing = thing
-    # Another process can load the object by this name only if the module defines it at its top level, and if it is not
-    # an instance that differs from a new one.
+    # Another process can load the object by this name only if the module defines the name at its top level. Loading
+    # creates a new instance, so an instance is loadable only if it has no state that a new instance would lack.
     is_top_level = getattr(module, definition.__name__, None) is definition and file.is_file()
     reference.loadable = is_top_level and (thing is definition or _is_like_new_instance(thing))
     return reference

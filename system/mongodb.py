@@ -65,7 +65,8 @@ class MongoDb(System):
             }
             self.command(nodes[0], "replSetInitiate", config)
         states = {member["stateStr"] for member in self.command(nodes[0], "replSetGetStatus")["members"]}
-        if states - {"SECONDARY"} != {"PRIMARY"}:
+        is_ready = states in ({"PRIMARY"}, {"PRIMARY", "SECONDARY"})
+        if not is_ready:
             raise ConnectionError(
                 f"the replica set is not ready yet: the members are {', '.join(sorted(states))};"
                 " expected a primary, with all other members as secondaries"

@@ -381,9 +381,10 @@ class Consumer:
                     self._received_count += 1
                     sent_count = message.metadata.sequence.consumer
                     position = message.metadata.sequence.stream
-                    # A replica that is behind the wanted start begins at its own end instead, so its early messages
-                    # are skipped. Once the start is reached, 0 turns this filter off, and the checker sees every event.
+                    # A replica that has not reached the requested start yet delivers from the end of its own stream.
+                    # So it may send messages from before the start, and these are skipped.
                     if position >= self._first_position:
+                        # The start is reached. Skip nothing from now on, so that the checker sees every event.
                         self._first_position = 0
                         events.append((position, message.data))
                 else:  # a heartbeat, which says how many messages the server has sent

@@ -78,7 +78,8 @@ class Program:
         self.log_patterns = log_patterns
         self.versions = versions
         self.can_downgrade = can_downgrade
-        if ready is not None:  # otherwise keep the method `ready`, if a subclass has one
+        # A subclass may have a method `ready`. Assigning None would hide that method.
+        if ready is not None:
             self.ready = ready
         # The placeholder {here} is the folder of the file that has called this constructor.
         caller_file = sys._getframe(1).f_globals.get("__file__", "-")

@@ -152,8 +152,9 @@ class Redis(_Maintained):
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
             host, port = ask(node.address["sentinel"], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")
             self.connection = Connection(Address(f"{host}:{port}"))
-            # The history names the node that answers. The sentinels know only its announced address, so ask the
-            # server which address it has bound.
+            # The history records `self.node` as the node that has answered, so find out which node is the master.
+            # The sentinels know only the address that the master announces. A node is recognised by the address on
+            # which it listens, so ask the master for that address too.
             self.node = node
             with suppress(Fail):  # CONFIG may be forbidden
                 name_and_value = self.connection.ask("CONFIG", "GET", "bind")

@@ -50,7 +50,7 @@ def is_close(name: str, known: str) -> bool:
     name = name.lower().replace("_", "")
     known = known.lower().replace("_", "")
     if len(known) >= _LONG_NAME_LENGTH:
-        # A long name may differ by two edits, or by one if its first letter is wrong.
+        # A typo of a long name may have two edits. If its first letter is wrong, that must be its only edit.
         max_edits = 2 if name[:1] == known[0] else 1
         return name == known_without_unit.lower() or _is_within_edits(max_edits, name, known)
     # In a short name, the first letter must be right, unless it is missing or swapped with the second one.

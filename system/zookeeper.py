@@ -89,10 +89,11 @@ class Zookeeper(System):
             "-DsocksNonProxyHosts=",
             # Servers that look for a leader ask each other less and less often.
             "-Dzookeeper.fastleader.maxNotificationInterval=1000",
-            # On a busy machine a new leader may need more than the usual 0.5 s until it listens. Followers that give
-            # up before begin another election, and may do so again and again.
+            # On a busy machine, a new leader may not listen within the 0.5 s that followers usually wait. They would
+            # then start another election, and that could happen again and again.
             "-Dzookeeper.leaderConnectDelayDuringRetryMs=500",
-            # A snapshot and a new log after 50 to 100 writes; logs grow by 64 kB. The defaults are 1,000 times as much.
+            # Take a snapshot and start a new log after 50 to 100 writes, and grow a log's file in steps of 64 kB.
+            # Both defaults are 1,000 times as large.
             "-Dzookeeper.snapCount=100",
             "-Dzookeeper.preAllocSize=64",
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
@@ -226,7 +227,8 @@ class Zookeeper(System):
                 transaction = self.kazoo.transaction()
                 for key, (_, version) in entries.items():
                     if version is None:
-                        # A transaction cannot check that a znode is absent. So it creates even one that it only reads.
+                        # A transaction cannot check that a znode is still absent. But creating the znode fails if it
+                        # exists by now. So a missing znode is created even if the operation only reads it.
                         transaction.create(f"/{key}", encode(new_values.get(key)))
                     elif key in new_values:
                         transaction.set_data(f"/{key}", encode(new_values[key]), version)

@@ -128,8 +128,8 @@ class Requests:
         refusal = BadVersionError()  # the client treats all refusals alike
         if request.type == MULTI:
             steps = [(step.type, bytes(step.serialize())) for step in request.operations]
-            # The result is True or the refusal. kazoo expects a result for each step of a transaction.
             result = self.together(steps) or refusal
+            # kazoo expects a result for each step. All steps get the same one: True, or else the refusal.
             pending.set([result] * len(steps))
             return
         answer = self.request(request.type, bytes(request.serialize()))

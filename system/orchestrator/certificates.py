@@ -44,7 +44,7 @@ def create(directory: Path) -> None:
 
 def _create(directory: Path) -> None:
     """Create an authority, and write for each role a key, a certificate and a copy of the authority's certificate."""
-    # The authority's key has no name on the disk, so that it is gone with this process, however that ends.
+    # The authority's key is kept in a file without a name, so that the key disappears even if this process is killed.
     with TemporaryFile() as ca_key, TemporaryFile() as ca_certificate:
         _issue("authority", ca_key, ca_certificate, "basicConstraints=critical,CA:TRUE,pathlen:0")
         for role in ROLES:
@@ -60,9 +60,10 @@ def _create(directory: Path) -> None:
                     ca_key,
                     ca_certificate,
                 )
-            (directory / role / "tls.key").chmod(0o644)  # the directory decides who may read
+            # The permissions of the role's directory decide who may read the key.
+            (directory / role / "tls.key").chmod(0o644)
             ca_certificate.seek(0)
-            # This file is written last, so where it exists, the others exist too.
+            # ca.crt is written last. If a role has this file, it also has its key and its certificate.
             (directory / role / "ca.crt").write_bytes(ca_certificate.read())
 
 

@@ -203,7 +203,8 @@ class Client:
         try:
             return await self._resolve(method, command, deadline_s)
         except Refused as refused:
-            # The command has taken effect, so this must not be reported as a refusal.
+            # The first answer showed that the command took effect. So the caller must not get Refused, which would
+            # claim that the command had no effect.
             message_text = (
                 f"{answer.node} answered with index {answer.index}, but refused when asked again: {refused}"
             )
@@ -237,14 +238,15 @@ class Client:
             try:
                 response = await self._attempt(rotation.node, method, message, deadline_s)
             except AttemptUnresolvedError as error:
-                # This node may be down, so the next request starts at another one. `doubtful` returns an Unresolved.
+                # This node may be down, so the next request goes to another node first.
                 self._next_node = self._pinned or rotation.after()
                 raise self.doubtful(str(error), rotation.node) from None
             except AttemptRefusedError as error:
-                # The attempt had no effect. Ask another node, unless all would refuse, the client is pinned to this
-                # node, or the time is up.
+                # The attempt had no effect, so it is safe to ask another node while there is time left. A permanent
+                # refusal is one that every node would repeat.
                 asked_node = rotation.node
-                if not error.permanent and not self._pinned:
+                may_ask_another_node = not error.permanent and not self._pinned
+                if may_ask_another_node:
                     await rotation.turn(error.leader)
                     self._next_node = rotation.node
                     if _now_s() < deadline_s:

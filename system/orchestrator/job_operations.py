@@ -74,19 +74,20 @@ class JobOperations:
 
     async def _submit(self, job: str, job_records: Sequence[int], arguments: dict[str, str]) -> None:
         """Upload the records as lines of one object, and submit a job with a split for every few of them."""
-        # A run may attach to a cluster whose bucket has the user's objects, so the key stays in our own folder.
+        # A run may use a cluster whose bucket also has the user's objects. The prefix keeps the run's uploads apart.
         key = f"uploads/workload/{job}"
         lines = [f"{record}\n".encode() for record in job_records]
         await self._use_store(lambda: self._bucket.write(key, io.BytesIO(b"".join(lines))))
 
-        offsets = [0, *accumulate(map(len, lines))]
-        cuts = [*offsets[:-1:RECORDS_PER_SPLIT], offsets[-1]]
+        # A split is a range of the object's bytes. A new split begins after every RECORDS_PER_SPLIT lines.
+        *line_starts, size_bytes = [0, *accumulate(map(len, lines))]
+        boundaries = [*line_starts[::RECORDS_PER_SPLIT], size_bytes]
         delays = {"map_delay_s": str(DELAY_S), "reduce_delay_s": str(DELAY_S)}
         spec = pb.JobSpec(
             id=job,
             program=pb.Program(builtin="records", arguments=json.dumps(delays | arguments)),
             bucket=BUCKET,
-            splits=[pb.Split(key=key, start=start, end=end) for start, end in pairwise(cuts)],
+            splits=[pb.Split(key=key, start=start, end=end) for start, end in pairwise(boundaries)],
             reducers=REDUCERS,
         )
         await self._ask(self._client.submit(spec))
@@ -94,7 +95,7 @@ class JobOperations:
             try:
                 await self._ask(self._client.submit(spec))
             except (Refused, Unresolved):
-                return  # The first answer stands.
+                return  # The first submission was accepted, so the operation has succeeded all the same.
 
     async def _get(self, job: str, *, with_tasks: bool = False) -> pb.Job | None:
         try:
@@ -119,7 +120,7 @@ class JobOperations:
             raise Refused(str(error)) from None
 
     def _read_output(self, parts: Sequence[pb.Part]) -> list[int]:
-        """Read the parts as they are. It is for the checker to say that one is missing or wrong."""
+        """Return the records in a job's output. A missing part is skipped, so the checker finds its records lost."""
         found = []
         for part in parts:
             try:
@@ -132,13 +133,15 @@ class JobOperations:
         return found
 
     def _describe(self, task: pb.Task, attempt: pb.Attempt) -> dict[str, Any]:
+        """Describe an attempt for the history: its task, its worker, its outcome, and when it ran."""
         description: dict[str, Any] = {
             "task": f"{records.phase_name(task.phase)} {task.index}",
             "worker": attempt.worker_id,
             "outcome": records.attempt_state_name(attempt.state),
         }
         times_ms = {"started": attempt.started_ms}
-        # An expired attempt ends in the log only when its lease does. Its worker may have died long before.
+        # An expired attempt gets no end time. Its `ended_ms` says when its lease ran out, but its worker may have died
+        # long before that.
         if attempt.ended_ms and attempt.state != pb.ATTEMPT_EXPIRED:
             times_ms["ended"] = attempt.ended_ms
         for name, time_ms in times_ms.items():

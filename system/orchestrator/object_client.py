@@ -107,8 +107,10 @@ class ObjectClient:
             except AttemptUnresolvedError as error:
                 raise Unresolved(str(error), worker) from None
             except AttemptRefusedError as error:
-                # Ask the next worker, unless all would refuse, the client is pinned to this one, or the time is up.
-                if not error.permanent and not self._pinned:
+                # The attempt had no effect, so it is safe to ask the next worker while there is time left. A permanent
+                # refusal is one that every worker would repeat.
+                may_ask_another_worker = not error.permanent and not self._pinned
+                if may_ask_another_worker:
                     await rotation.turn()
                     if now_s() < deadline_s:
                         continue

@@ -83,7 +83,8 @@ class Kafka:
     """
 
     ports = {"kafka": 9092, "controller": 9093, "direct": 9094}
-    # A client dials what its listener advertises. So callers that go past the links need a listener of their own.
+    # A Kafka client connects to the address that the listener advertises, and that address leads through the links
+    # that faults cut. So a caller that must bypass these links needs a second listener, which advertises itself.
     direct_ports = {"kafka": "direct"}
 
     def __init__(self, *topics: str, port: int = 9092, home: str | Path = "", **settings: object) -> None:

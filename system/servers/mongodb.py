@@ -64,7 +64,8 @@ class MongoDB:
         if _run_command(node, hello=1).get("isWritablePrimary"):
             return True
         if _run_command(node, replSetGetStatus=1).get("code") == _NOT_YET_INITIALIZED:
-            # Drivers dial the members' addresses, whichever they were given. So this one must lead through the links.
+            # A driver connects to the address in the replica set's configuration, whatever address it was given. So
+            # the configuration must have the address that leads through the links that faults cut.
             member = {"_id": 0, "host": (node.directory / _MEMBER_FILE).read_text()}
             answer = _run_command(node, replSetInitiate={"_id": "rs0", "members": [member]})
             if not answer["ok"]:

@@ -65,7 +65,7 @@ class MySQL:
             "pid_file": "mysql.pid",
             "secure_file_priv": node.directory,
             "skip_name_resolve": "ON",
-            # Faults cut logins, and the server would block a host after too many of those.
+            # Faults interrupt logins. By default, the server blocks a host after too many interrupted logins.
             "max_connect_errors": 2**32 - 1,
             "performance_schema": "OFF",
             "character_set_server": "utf8mb4",
@@ -86,7 +86,8 @@ class MySQL:
         # Copy a cached data directory instead of creating a new one, unless the copy could be wrong: a path in the
         # user's settings may lead out of the data directory, and a subclass may write other settings.
         has_path_setting = any("/" in str(value) for value in self.settings.values())
-        if type(self).start is MySQL.start and not has_path_setting:
+        is_start_overridden = type(self).start is not MySQL.start
+        if not is_start_overridden and not has_path_setting:
             # `copying` picks the cached copy by a hash of its argument `settings`. So that all nodes share one copy,
             # that argument leaves out the paths and addresses that differ from node to node.
             per_node_names = ("datadir", "tmpdir", "bind_address", "port", "secure_file_priv")

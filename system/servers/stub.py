@@ -70,8 +70,9 @@ class _Handler(SimpleHTTPRequestHandler):
             self.close_connection = True
             return
 
-        # Some clients declare a form and send JSON. So the body counts as a form only if it does not begin like JSON,
-        # and if each part between two "&" became a field with a name of its own. Otherwise the text is recorded.
+        # The body is recorded as a dict if it is a form, and as text otherwise. The header Content-Type is not enough
+        # to decide that, because some clients declare a form and send JSON. The dict must also lose nothing, so each
+        # "&"-separated part of the text must have become a field with a name of its own.
         text = data.decode(errors="backslashreplace")
         form_fields = []
         if "x-www-form-urlencoded" in self.headers.get("Content-Type", ""):

@@ -43,7 +43,7 @@ def copying(setup: Sequence[object], server: Path, settings: object) -> Sequence
         server_stat = server.stat()
     except OSError:
         return setup
-    # Another user could plant data in a shared folder. So the cache is used only if nobody else can write to it.
+    # Another user could plant data in a shared folder. So the cache is used only if its folder is private to this user.
     is_private_folder = (
         stat.S_ISDIR(folder_stat.st_mode)
         and folder_stat.st_uid == os.getuid()

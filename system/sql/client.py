@@ -58,7 +58,8 @@ class SqlClient(SqlConnection):
             for table in schema:
                 if table.types:
                     self.execute(f"DELETE FROM {table}")
-            if schema.accounts.types:  # otherwise the system creates the accounts itself
+            # A table without `types` is created and filled by the system itself.
+            if schema.accounts.types:
                 for account in range(5):
                     self._varied.insert(schema.accounts, account, 100)
 
@@ -121,7 +122,8 @@ class SqlClient(SqlConnection):
         return True
 
     def _balances_to_update(self, *accounts: int) -> dict[int, int]:
-        # A level that allows lost updates keeps the sum only if the application locks what it reads.
+        # At an isolation level that allows lost updates, a transfer must lock the balances that it reads. Otherwise
+        # even a correct database could change the sum of all balances.
         lock = "" if level_of(self.isolation) in self._dialect.safe_updates else " FOR UPDATE"
         return {
             account: self._varied.get(self._sql_schema.accounts, account, lock)

@@ -117,7 +117,9 @@ class SqlConnection:
             # The check itself has failed, for example because the connection is lost. Assume a standby. If the feature
             # is really missing, a later attempt will show that.
             return not is_unsupported(check_error)
-        return "on" in (row.values() if isinstance(row, dict) else row)
+        # Some drivers return a row as a dict.
+        values = row.values() if isinstance(row, dict) else row
+        return "on" in values
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:
@@ -134,7 +136,8 @@ class SqlConnection:
             self._in_transaction = False
         self.execute("COMMIT")
 
-    # The workloads use the next two, since a subclass of an included client may have an `execute` of another kind.
+    # The workloads call the next two methods instead of `execute` and `transaction`. A user's subclass of an included
+    # client may have defined its own `execute`, which does something else.
     def _send_sql(self, statement: str, *values: object) -> list[Any]:
         return self.execute(statement, *values)
 

@@ -43,7 +43,8 @@ class Statements:
         has_savepoint = self._uses(SAVEPOINTS)
         if has_savepoint:
             self._send("SAVEPOINT step")
-            if self._uses(SAVEPOINTS):  # a second draw: do the step once more beforehand, and roll that back
+            # A second draw decides whether the step is first run and rolled back, before it is run for real.
+            if self._uses(SAVEPOINTS):
                 action(*arguments)
                 self._send("ROLLBACK TO SAVEPOINT step")
         result = action(*arguments)

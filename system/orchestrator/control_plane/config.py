@@ -101,8 +101,11 @@ def config_from_env(env: Mapping[str, str]) -> Config:
             f"RAFT_HEARTBEAT_MS={config.heartbeat_ms}: expected less than the shortest election timeout "
             f"({min_election_timeout_ms} ms), or followers would start elections without need"
         )
+
+    # A leader checks the leases of jobs once per heartbeat. If more than half a lease passes between two checks, the
+    # leader assumes that it was stalled, and restarts all leases. A lease that is too short would therefore never
+    # run out, so it is lengthened to four heartbeats.
     if 4 * config.heartbeat_ms > config.jobs.lease_s * 1000:
-        # A leader looks at the leases with each heartbeat, and takes half a lease without a look for a stall.
         lease_s = 4 * config.heartbeat_ms / 1000
         return replace(config, jobs=replace(config.jobs, lease_s=lease_s))
     return config

@@ -20,8 +20,8 @@ log = logging.getLogger(__name__)
 
 # How long a command or read waits for others, to share a batch, a sync and a round of messages with them.
 LINGER_S = 0.002
-# After so long without a request, the next one is unlikely to get company. Waiting would only add to its latency
-# (benchmarks/baseline.py). A shorter time would cost a busy node more syncs.
+# A node counts as idle after this time without a request. Its next request is then unlikely to be joined by others,
+# so waiting would only add latency (benchmarks/baseline.py). With a shorter time, a busy node would sync more often.
 IDLE_AFTER_NS = 10_000_000
 
 

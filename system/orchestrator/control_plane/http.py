@@ -82,7 +82,7 @@ class HttpServer:
         assert config is not None
         status = self._driver.replica.status()
         urls = node_urls(config, request.host)
-        # The order of the settings is the same on every node, and the page keeps it.
+        # The page shows the nodes in this order. It comes from the settings, so it is the same on every node.
         nodes = dict.fromkeys([*config.public_urls, *config.voters])
         return web.json_response(
             {
@@ -109,7 +109,8 @@ class HttpServer:
         leader is known, or if the leader cannot confirm its leadership in time.
         """
         leader: str | None = None
-        # A linearizable read, since a new leader's state may still lack what the last leader acknowledged.
+        # The read must be linearizable, because a new leader may not have applied all registrations yet that the
+        # previous leader acknowledged.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(READ_TIMEOUT_S):
                 outcome = await self._driver.read(lambda _machine, _index: list(self._registry.views()))

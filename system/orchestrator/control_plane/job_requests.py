@@ -30,7 +30,7 @@ from crosswind.system.orchestrator.raft.log import EntryKind
 
 # How soon a worker asks again while there is no job. It delays only a job's start.
 IDLE_POLL_S = 0.25
-# A worker may miss all but one of these reports.
+# How often a worker reports its progress within the length of one lease. One report is enough to renew the lease.
 REPORTS_PER_LEASE = 5
 MAX_LISTED_JOBS = 1000
 
@@ -97,7 +97,8 @@ class JobRequests(Requests):
             return Refusal(grpc.StatusCode.INVALID_ARGUMENT, problem)
         is_from_worker = isinstance(request, _WORKER_REQUESTS)
         step = self._begin_for_worker(request) if is_from_worker else self._begin_for_client(request)
-        if isinstance(step, Proposal) and self._replica.is_current and not self._admit(request):
+        would_enter_log = isinstance(step, Proposal) and self._replica.is_current
+        if would_enter_log and not self._admit(request):
             return STILL_PENDING
         return step
 
@@ -173,6 +174,7 @@ class JobRequests(Requests):
         return None
 
     def _take_task(self, worker_id: str) -> Proposal | pb.TakeTaskResponse | Refusal:
+        """Propose to assign a task to a worker. If the worker can get no task now, tell it when to ask again."""
         if not self._replica.is_current:
             return self._redirect_worker()
         machine = self._replica.machine
@@ -197,11 +199,13 @@ class JobRequests(Requests):
         )
 
     def _report_progress(self, attempt_id: pb.AttemptId) -> pb.AttemptResponse | Reading | Refusal:
+        """Renew the lease of an attempt if it is still running, and answer with the attempt's state."""
         if not self._replica.is_current:
             return self._redirect_worker()
         found = self._replica.machine.scheduler.find(attempt_id)
         if found is None:
-            # A later leader may have started the attempt, so only a linearizable read may call it unknown.
+            # This node may have been replaced without knowing it, and the new leader may have started the attempt.
+            # So the answer that the attempt is unknown must come from a linearizable read.
             return Reading(
                 lambda machine, _: pb.AttemptResponse(state=machine.scheduler.state_of(attempt_id))
             )

@@ -53,7 +53,7 @@ class ReadDone:
     applied_index: int
 
 
-# A snapshot is due after this many bytes of commands, or after as many as the last snapshot has, if those are more.
+# A snapshot is due after this many bytes of commands. If the last snapshot is larger, its size is the limit instead.
 SNAPSHOT_BYTES = 64 * 1024 * 1024
 NO_SNAPSHOT = Snapshot(0, 0, b"")
 
@@ -120,7 +120,8 @@ class Replica:
         self.machine = machine
         # A source of further commands that the leader proposes by itself, such as which workers are silent.
         self.reporter: Reporter | None = None
-        # More such sources, which need not hear of applied entries. Each returns a command if one is due.
+        # Further sources of such commands. Each is a function that returns a command if one is due. Unlike the
+        # reporter, they are not told when entries are applied.
         self.proposers: list[Callable[[], bytes | None]] = []
         self.applied_index = 0
         self.applied_term = 0
@@ -226,7 +227,9 @@ class Replica:
             self._answer(done, NotLeader(error.leader_id))
         else:
             self._reads[read_id] = _PendingRead(self.node.current_term, query, done)
-            self._report(now_ns)  # reads postpone the timer, so `on_time` alone would report too rarely
+            # Each read sends heartbeats, which postpones the next call of `on_time`. With many reads, `on_time` alone
+            # would call `_report` too rarely.
+            self._report(now_ns)
 
     def status(self) -> Status:
         node = self.node
@@ -370,7 +373,8 @@ class Replica:
             return
         last_snapshot = self.node.snapshot or NO_SNAPSHOT
         has_enough_entries = self.applied_index - last_snapshot.index >= self._snapshot_entries
-        if has_enough_entries or self._new_bytes >= max(SNAPSHOT_BYTES, len(last_snapshot.data)):
+        has_enough_bytes = self._new_bytes >= max(SNAPSHOT_BYTES, len(last_snapshot.data))
+        if has_enough_entries or has_enough_bytes:
             self.save(self.applied_index, self.applied_term, self.machine.freeze())
 
     def _prepare(self, data: bytes) -> bytes:
@@ -423,8 +427,8 @@ class Replica:
         node = self.node
         # A tenure is the term in which this node leads. It is None while the node does not lead.
         tenure = node.current_term if node.state is State.LEADER else None
-        # Even if the tenure looks unchanged, a node that does not lead may still have requests. They belong to a tenure
-        # that began and ended since the last flush.
+        # The node may have won and lost its leadership since the last flush. The tenure is then None both before and
+        # after, but the requests that the node accepted in between must still be failed.
         has_orphaned_requests = tenure is None and (self._commands or self._reads)
         if tenure == self._tenure and not has_orphaned_requests:
             return
@@ -436,7 +440,8 @@ class Replica:
         lost_read_ids = [read_id for read_id, read in self._reads.items() if read.term != tenure]
         for read_id in lost_read_ids:
             self._answer(self._reads.pop(read_id).done, NotLeader(node.leader_id))
-        # Reads of the lost tenure must not block those of a later one, whose read index may be lower.
+        # Remove the failed reads from the queue. Otherwise they could block the reads of a later tenure, whose read
+        # index may be lower.
         self._confirmed_reads = deque(
             (read_index, read_id) for read_index, read_id in self._confirmed_reads if read_id in self._reads
         )

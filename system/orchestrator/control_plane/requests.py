@@ -135,7 +135,8 @@ class Requests:
             case worker_pb2.HeartbeatRequest():
                 return self._heartbeat(request.worker_id)
             case worker_pb2.RegisterWorkerRequest():
-                # The request is a sign of life, no matter how long its commit takes. It is proposed below.
+                # The request shows that the worker is alive, so it counts as a heartbeat at once, even if its commit
+                # takes long. The registration itself is proposed by the last line of this method.
                 self._heartbeat(request.worker_id)
             case pb.OpenSessionRequest():
                 return Proposal(EntryKind.SESSION, _encode({"client": request.client_id}).encode())

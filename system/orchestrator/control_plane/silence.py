@@ -90,7 +90,10 @@ class ReplicatedRegistry(Registry):
         """Return a command that records the time since each worker's last heartbeat, or None if no report is due."""
         if not self._replica.machine.workers or self._now_s() < self._next_report_s:
             return None
-        self._next_report_s = self._now_s() + min(SMALL_STEP * self._interval_s, self._stalled_s) / 4
+        # Update the silences several times within the smallest step that is reported, and also several times within
+        # `_stalled_s`, so that the time between two updates is not mistaken for a pause of this leader.
+        update_interval_s = min(SMALL_STEP * self._interval_s, self._stalled_s) / 4
+        self._next_report_s = self._now_s() + update_interval_s
         self._update_silences()
         if not any(map(self._is_due, self._silent_s)):
             return None
@@ -98,6 +101,7 @@ class ReplicatedRegistry(Registry):
         silent_ms = {name: math.ceil(silent_s * 1000) for name, silent_s in self._silent_s.items()}
         command: dict[str, object] = {"op": "worker_silence", "silent_ms": silent_ms}
         if self._wall_s is not None:
+            # The heartbeats were timed with the monotonic clock. Adding this offset converts them to Unix time.
             offset_s = self._wall_s() - self._now_s()
             command["seen_ms"] = {
                 name: round((heard_s + offset_s) * 1000) for name, heard_s in self._heard_s.items()
@@ -128,12 +132,12 @@ class ReplicatedRegistry(Registry):
         self._forget_earlier_terms()
         now_s = self._now_s()
 
-        # The tenure is the term in which this node is an up-to-date leader, or None if it is not.
-        # A node keeps its own measurements only within one tenure. A new leader starts from the last applied report.
-        # So does a node without a tenure, at each call.
+        # The tenure is the term in which this node is an up-to-date leader, or None if it is not such a leader.
+        # A leader builds on its own measurements for as long as its tenure lasts. A new leader, and a node that does
+        # not lead, start from the last report in the log instead.
         tenure = self._replica.node.current_term if self._replica.is_current else None
-        takes_over = tenure is None or tenure != self._tenure
-        if takes_over:
+        starts_from_report = tenure is None or tenure != self._tenure
+        if starts_from_report:
             self._tenure = tenure
             self._counted_s = self._applied_s
             self._proposed_s = {}
@@ -142,7 +146,7 @@ class ReplicatedRegistry(Registry):
         # Time in which no leader could receive heartbeats must not make a worker count as offline. So after such a
         # time, the silence stays one heartbeat interval below the limit, which gives the worker a chance to report.
         elapsed_s = now_s - self._counted_s
-        was_listening = not takes_over and elapsed_s <= self._stalled_s
+        was_listening = not starts_from_report and elapsed_s <= self._stalled_s
         max_silent_s = self.offline_after_s
         if not was_listening:
             max_silent_s -= self._interval_s
@@ -151,7 +155,7 @@ class ReplicatedRegistry(Registry):
         for name in self._replica.machine.workers:
             old_silent_s = self._silent_s.get(name, 0.0)
             heard_s = self._heard_s.get(name)
-            if heard_s is not None and (takes_over or heard_s >= self._counted_s):
+            if heard_s is not None and (starts_from_report or heard_s >= self._counted_s):
                 # `old_silent_s` does not reflect this heartbeat yet, so measure from the heartbeat.
                 new_silent_s[name] = min(now_s - heard_s, max_silent_s)
             else:

@@ -51,7 +51,8 @@ def read_snapshot(directory: Path, *, cluster: str, node: str) -> Snapshot | Non
     except FileNotFoundError:
         return None
 
-    # The first line is a JSON header, and the rest is the data. A WalError gets the line and the byte offset.
+    # The first line is a JSON header, and the rest is the data. The two numbers that each WalError below takes are the
+    # line and the byte offset of the problem.
     try:
         header = json.loads(header_line)
         snapshot = Snapshot(header["index"], header["term"], data)
@@ -63,7 +64,7 @@ def read_snapshot(directory: Path, *, cluster: str, node: str) -> Snapshot | Non
     except (ValueError, TypeError, KeyError):
         raise WalError(path, 1, 0, "this is not the header of a snapshot") from None
 
-    if checksum not in (None, _checksum(header)):
+    if checksum is not None and checksum != _checksum(header):
         raise WalError(path, 1, 0, "the header of the snapshot is damaged: it does not match its checksum")
     if identity != expected_identity:
         raise WalError(path, 1, 0, f"this snapshot belongs to {identity}, expected {expected_identity}")

@@ -32,7 +32,7 @@ class Applied:
 TICK = b'{"op":"tick"}'
 # A session expires when its last command is this many ticks old.
 SESSION_TICKS = 24 * 60
-# The longest list in one line of a snapshot. Short lines let other threads run while one encodes.
+# The most elements of a list in one line of a snapshot. Short lines let other threads run while a snapshot is encoded.
 CHUNK = 1000
 
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
@@ -114,7 +114,7 @@ class StateMachine:
         sessions = self._session_rows()
         jobs = self.scheduler.rows()
         ticks = self.ticks
-        # These need no copy, because they are only ever replaced as a whole.
+        # These two dicts need no copy, because later entries replace them and never change them in place.
         silences = self.silent_ms.items()
         seen_times = self.seen_ms.items()
 
@@ -228,6 +228,7 @@ class StateMachine:
         return Applied(index, "applied", {"index": index})
 
     def _apply_once(self, index: int, command: dict[str, Any]) -> Applied:
+        """Execute a client's command, unless its session has already executed this command or a later one."""
         session = self.sessions.get(_text(command, "client"))
         sequence = _sequence(command)
         if session is None:

@@ -136,13 +136,17 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
         finally:
             writer.cancel()
             # The leader may have opened a newer stream meanwhile, which must stay in `_streams`.
-            for peer in [peer for peer, stream in self._streams.items() if stream is answers]:
+            peers_of_this_stream = [peer for peer, stream in self._streams.items() if stream is answers]
+            for peer in peers_of_this_stream:
                 del self._streams[peer]
 
     async def InstallSnapshot(  # noqa: N802 - the name in the proto
         self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]
     ) -> raft_pb2.InstallSnapshotResponse:
-        """Collect the pieces of a snapshot from a stream, and deliver it. The first piece also describes it."""
+        """Collect the pieces of a snapshot from a stream, and deliver the whole snapshot to the Raft node.
+
+        Besides data, the first piece has the name of the sender, and the snapshot's index, term and size.
+        """
         first = await context.read()
         if not isinstance(first, raft_pb2.InstallSnapshotRequest):
             await self._refuse(context, "the stream of a snapshot is empty")
@@ -252,9 +256,11 @@ class _Link:
             self._transport.deliver_reply(self.peer, partial(codec.append_reply_from_wire, answer))
 
     async def _write(self, call: AppendCall) -> None:
-        # Do not pass an iterator to the call: its consumer would survive a failed call and take messages.
+        # gRPC could also read the messages from an iterator. But its task that reads the iterator would outlive a
+        # failed call, and take messages that are meant for the next call.
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
-            # Do not wait for the call's initial metadata: it never comes if only the way back is cut.
+            # Wait for the channel, and not for the call's initial metadata. That metadata never arrives if a fault has
+            # cut only the direction from the peer to this node.
             await self._channel.channel_ready()
             self._last_error = ""
             # Of the messages that were queued without a stream, only the last still matters.

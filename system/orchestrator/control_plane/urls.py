@@ -17,6 +17,7 @@ def node_urls(config: Config, caller_host: str) -> dict[str, str]:
 
     A node is missing from the result if its URL is not known.
     """
+    # A caller that has used the port of this node's public URL is on the user's machine.
     public_url = config.public_urls.get(config.node_id)
     if public_url is not None and _port(f"http://{caller_host}") == _port(public_url):
         return dict(config.public_urls)
@@ -24,7 +25,8 @@ def node_urls(config: Config, caller_host: str) -> dict[str, str]:
     listen_host, port = split_address(config.http_addr)
     if listen_host not in ("0.0.0.0", "::"):
         return dict(config.public_urls)
-    # A node that listens on all addresses has a host of its own. So do its peers, and they use the same port.
+    # This node listens on all addresses, so it has a host of its own, such as a container. Assume that each peer has
+    # its own host too, and serves HTTP on the same port as this node.
     peer_hosts = {peer: address.rpartition(":")[0] for peer, address in config.peers.items()}
     peer_urls = {peer: f"http://{host}:{port}" for peer, host in peer_hosts.items()}
     return {config.node_id: f"http://{caller_host}", **peer_urls}

@@ -48,7 +48,8 @@ class Wal:
         self._cluster = cluster
         self._node = node
         directory.mkdir(parents=True, exist_ok=True)
-        # If a step fails, the stack closes what is open by then. Otherwise `close` does so later.
+        # If a step fails, `cleanup` closes the files that are open by then. If all steps succeed, `pop_all` moves the
+        # files to `_opened`, and they stay open until `close` is called.
         with contextlib.ExitStack() as cleanup:
             self._directory = directory
             self._directory_fd = _lock(directory)
@@ -190,7 +191,7 @@ class Wal:
             on_failure(error)
 
     def _wait(self) -> bool:
-        """Wait until something is queued and return True, or return False if the log is closing."""
+        """Wait until records are queued, and return True. Return False if the log is closing and none are left."""
         with self._changed:
             while not self._queue and not self._closing:
                 self._changed.wait()

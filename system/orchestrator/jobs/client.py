@@ -107,7 +107,8 @@ def _final_error(error: AttemptRefusedError, node: str, may_have_had_effect: boo
     if error.is_not_found:
         return NoSuchJob(error.details, node)
     if may_have_had_effect:
-        # An earlier copy of the request may still arrive, when the reason for this refusal is gone.
+        # An earlier copy of the request got no answer. That copy may still arrive and be accepted, if the reason for
+        # this refusal no longer holds by then.
         return Unresolved(error.details, node)
     return Rejected(error.details, node)
 

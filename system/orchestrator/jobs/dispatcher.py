@@ -26,7 +26,8 @@ FIRST_RETRY_MS = 100
 LONGEST_RETRY_MS = 10_000
 # A worker that has just failed or lost a task waits this much longer than the others, since it may be the cause.
 SAME_WORKER_MS = 1000
-# Once half of a phase has finished, an attempt is a straggler if it has run this many times as long as their median.
+# An attempt is a straggler if it has run this many times as long as the median of the finished tasks of its phase.
+# No attempt is a straggler until half of the phase's tasks have finished.
 STRAGGLER_FACTOR = 3
 # No task is given out while entries wait longer than this for their commit. A worker waits one second for an answer.
 MAX_COMMIT_DELAY_S = 0.75
@@ -98,13 +99,15 @@ class Dispatcher:
         """Return the attempts whose leases have run out. Call this several times a second."""
         lease_s = self._settings.lease_s
         if self._checked_s is not None:
-            if now_s - self._checked_s < lease_s / 20:
-                return []
-            if now_s - self._checked_s > lease_s / 2:
-                # This node was stalled, so it cannot blame the workers for their silence.
+            since_last_check_s = now_s - self._checked_s
+            if since_last_check_s < lease_s / 20:
+                return []  # It is too soon to check again.
+            if since_last_check_s > lease_s / 2:
+                # This node was stalled, and could not receive the workers' reports. So all leases start again.
                 self._renewed_s.clear()
         self._checked_s = now_s
 
+        # `_renewed_s` is rebuilt, so that it forgets the attempts that have ended.
         expired = []
         renewed_s = {}
         for attempt_id in running_attempts(scheduler):
@@ -112,7 +115,8 @@ class Dispatcher:
             renewed_s[key] = self._renewed_s.get(key, now_s)
             if now_s - renewed_s[key] >= lease_s:
                 expired.append(attempt_id)
-                renewed_s[key] = now_s  # so that it is not proposed again while the entry commits
+                # Restart the lease, so that the attempt is not returned again while its expiry is being committed.
+                renewed_s[key] = now_s
         self._renewed_s = renewed_s
         return expired
 
@@ -150,13 +154,15 @@ class Dispatcher:
             for task in tasks
             for attempt in records.attempts_in(task, pb.ATTEMPT_FINISHED)
         ]
-        if 2 * len(durations_ms) < len(tasks):
+        is_half_finished = 2 * len(durations_ms) >= len(tasks)
+        if not is_half_finished:
             return
         limit_ms = max(STRAGGLER_FACTOR * median(durations_ms), self._settings.straggler_s * 1000)
         for task in tasks:
             for attempt in records.attempts_in(task, pb.ATTEMPT_RUNNING):
                 is_slow = now_ms - attempt.started_ms > limit_ms
-                # A second attempt that fails must not be repeated until the task has no attempts left.
+                # A slow attempt gets only one extra attempt beside it. Otherwise, extra attempts that keep failing
+                # would be started again and again, and would use up all attempts that the task may have.
                 is_latest = attempt.number == len(task.attempts)
                 if is_slow and is_latest and attempt.worker_id != worker.id:
                     yield task
@@ -179,11 +185,12 @@ def _must_wait(task: pb.Task, worker: Worker, now_ms: int) -> bool:
     last = task.attempts[-1]
     pause_ms = 0
     if last.state == pb.ATTEMPT_FAILED:
-        pause_ms = min(FIRST_RETRY_MS << (last.number - 1), LONGEST_RETRY_MS)
+        pause_ms = min(FIRST_RETRY_MS * 2 ** (last.number - 1), LONGEST_RETRY_MS)
     if last.worker_id == worker.id:
         pause_ms += SAME_WORKER_MS
-    # An end in the future was stamped by a clock that is ahead of this one, and must not hold the task up.
-    return 0 <= now_ms - last.ended_ms < pause_ms
+    # This time is negative if a clock that is ahead of this node's has recorded the end. The task then need not wait.
+    since_end_ms = now_ms - last.ended_ms
+    return 0 <= since_end_ms < pause_ms
 
 
 def running_attempts(scheduler: Scheduler) -> Iterator[pb.AttemptId]:

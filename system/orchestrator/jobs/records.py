@@ -81,7 +81,10 @@ def identify(job: pb.Job, task: pb.Task, number: int) -> pb.AttemptId:
 
 
 def public_view(job: pb.Job, *, with_tasks: bool = False) -> pb.Job:
-    """Return a copy of a job for a client. It names no objects but those of a succeeded job's output."""
+    """Return a copy of a job for a client, without the lists of objects that its attempts have written.
+
+    with_tasks: whether to keep the job's tasks and splits
+    """
     view = pb.Job()
     view.CopyFrom(job)
     if not with_tasks:
@@ -90,7 +93,7 @@ def public_view(job: pb.Job, *, with_tasks: bool = False) -> pb.Job:
     for task in view.tasks:
         for attempt in attempts_in(task, pb.ATTEMPT_FINISHED):
             attempt.result.ClearField("parts")
-    # A message keeps the memory of its cleared fields, and a copy does not.
+    # Protobuf does not free the memory of cleared fields. So return a second copy, which has only what is left.
     compact_view = pb.Job()
     compact_view.CopyFrom(view)
     return compact_view

@@ -73,11 +73,12 @@ class Scheduler:
     def submit(self, index: int, submit: pb.Command.Submit, at_ms: int) -> pb.JobResponse | Rejection:
         """Create a job, unless the same job exists already."""
         spec = submit.spec
-        known = self.jobs.get(spec.id)
-        if known is not None:
-            return (
-                pb.JobResponse(job=records.public_view(known)) if known.spec == spec else Rejection.ID_TAKEN
-            )
+        existing_job = self.jobs.get(spec.id)
+        if existing_job is not None:
+            if existing_job.spec != spec:
+                return Rejection.ID_TAKEN
+            # The client has sent the same submission again.
+            return pb.JobResponse(job=records.public_view(existing_job))
 
         task_counts = {pb.MAP: len(spec.splits), pb.REDUCE: spec.reducers, pb.PUBLISH: 1}
         has_room = (
@@ -118,7 +119,8 @@ class Scheduler:
             )
             job.state = pb.JOB_RUNNING
             summary = records.summary_of(job, task.phase)
-            summary.started_ms = summary.started_ms or at_ms
+            if not summary.started_ms:  # This is the first attempt of its phase.
+                summary.started_ms = at_ms
             return self.assignment(job, attempt_id)
         return None
 
@@ -171,7 +173,7 @@ class Scheduler:
         job, task, attempt = found
         attempt.result.CopyFrom(finish.result)
         self._end_attempt(attempt, pb.ATTEMPT_FINISHED, at_ms)
-        self._cancel_attempts(task, at_ms)
+        self._cancel_attempts(task, at_ms)  # Another attempt of the same task may still be running.
         if attempt.cloud != job.store_cloud:
             moved_bytes = finish.result.bytes_read + finish.result.bytes_written
             job.cross_cloud_bytes += moved_bytes
@@ -264,7 +266,7 @@ class Scheduler:
         return job, task, task.attempts[attempt_id.number - 1]
 
     def find_running(self, attempt_id: pb.AttemptId) -> tuple[pb.Job, pb.Task, pb.Attempt] | None:
-        """Return an attempt only if it still runs. This is the fence: a lost attempt changes nothing."""
+        """Return an attempt only if it still runs, so that a late report of an ended attempt changes nothing."""
         found = self.find(attempt_id)
         if found is None or found[2].state != pb.ATTEMPT_RUNNING:
             return None

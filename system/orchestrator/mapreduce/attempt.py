@@ -71,7 +71,10 @@ class Attempt:
         self._report(result)
 
     def object_key(self) -> str:
-        """Return the key of a map's or reduce's object. No other attempt has it, so a lost one overwrites nothing."""
+        """Return the key of the object that this map or reduce attempt writes.
+
+        Each attempt has a key of its own, so an attempt that was given up cannot overwrite the output of another.
+        """
         name = "runs" if self.assignment.attempt.phase == pb.MAP else "part.jsonl"
         return self.assignment.attempt_prefix + name
 
@@ -95,6 +98,7 @@ class Attempt:
             mapper.read(reader)
             sizes = mapper.write(content)
 
+            # The object has the data for all reducers, one after the other. A part is the range of one reducer.
             result = pb.Result(bytes_read=reader.bytes_read, bytes_written=sum(sizes))
             start = 0
             for partition, size_bytes in enumerate(sizes):
@@ -131,7 +135,7 @@ class Attempt:
         self.report(pb.Result(bytes_written=len(manifest)))
 
     def _download(self, parts: Sequence[pb.Part], file: IO[bytes]) -> Span:
-        """Put the parts one after the other into a file, and return their span."""
+        """Download the parts into a file, one behind the other. Return the range of bytes that they fill."""
 
         def download_part(part: pb.Part, span: Span) -> None:
             position = span.start
@@ -140,6 +144,7 @@ class Attempt:
             if position != span.end:
                 raise StoreError(f"the object {part.key} is shorter than its map task reported")
 
+        # Each part's place in the file is computed in advance, so that the downloads can run in parallel.
         spans = []
         end = 0
         for part in parts:
@@ -157,7 +162,8 @@ class Attempt:
                 program.builtin_source(reference.builtin), f"{reference.builtin}.py", arguments
             )
         source = b"".join(self.bucket.read(reference.key))
-        # The hash came from a caller with the client's certificate. Whoever can write to the store may have none.
+        # The hash can be trusted, because submitting a job needs the client's certificate. Writing to the store needs
+        # no certificate, so the source may run only if it matches the hash.
         if hashlib.sha256(source).hexdigest() != reference.sha256:
             raise JobError(
                 f"the program {reference.key} was changed after the job was submitted; submit it again"

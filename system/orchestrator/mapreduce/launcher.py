@@ -31,12 +31,14 @@ from crosswind.system.orchestrator.worker.storage.errors import StoreError
 
 def serve(endpoint: str, attempt_class: type[Attempt] = Attempt) -> None:
     """Serve requests until stdin is closed."""
-    # Ctrl-C reaches the whole process group, but it is the worker that decides.
+    # Ctrl-C reaches the whole process group. The launcher ignores it, and ends when the worker closes its stdin.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    # What a program prints goes to the worker's stderr, and not between the replies.
+    # Keep the original stdout for the replies, and redirect stdout to the worker's stderr. Otherwise, whatever a job's
+    # program prints would be mixed into the replies.
     replies = os.fdopen(os.dup(sys.stdout.fileno()), "w")
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
-    # The launcher sends no request to the store, so its children inherit no connection.
+    # The children can share a cached client. The launcher itself sends no request to the store, so the client has no
+    # open connection that they would inherit.
     open_bucket = cache(partial(S3Bucket, endpoint))
 
     with contextlib.suppress(BrokenPipeError), replies:
@@ -73,7 +75,7 @@ def _send_outcome(replies: IO[str], outcome: Outcome) -> None:
 
 
 def _send(replies: IO[str], reply: object) -> None:
-    # The first line end closes a reply that a killed child left unfinished.
+    # A killed child may have left an unfinished line. The leading newline keeps this reply apart from that line.
     replies.write(f"\n{json.dumps(reply)}\n")
     replies.flush()
 

@@ -62,9 +62,11 @@ class LineReader:
         """Yield (offset, one or more lines with their ends). Only the object's last line may lack its end."""
         if self._start == self._end:
             return
-        # The byte before the split tells whether a line begins exactly at its start.
+        # Everything up to the first newline belongs to a line of the previous split, and is skipped. Reading starts
+        # one byte before this split, so that a line which begins exactly at the split's start is not skipped.
         offset = max(self._start - 1, 0)
         is_in_earlier_line = self._start > 0
+        # The bytes that are read but not yielded yet. `offset` is their position in the object.
         pending = b""
         for chunk in self._chunks(offset):
             pending += chunk
@@ -73,14 +75,17 @@ class LineReader:
                 offset += len(skipped) + len(line_end)
                 is_in_earlier_line = not line_end
                 if offset >= self._end:
-                    return
+                    return  # No line begins in this split.
             self._check_first_line(offset, pending)
 
-            # The first line end at or after the split's last byte closes the split.
-            closing_line_end = pending.find(b"\n", max(self._end - 1 - offset, 0))
+            # The split's last line ends with the first newline at or after the split's last byte.
+            last_byte_index = max(self._end - 1 - offset, 0)
+            closing_line_end = pending.find(b"\n", last_byte_index)
             if closing_line_end >= 0:
                 yield offset, pending[: closing_line_end + 1]
                 return
+
+            # More lines follow. Yield the complete ones, and keep the unfinished line for the next chunk.
             complete_bytes = pending.rfind(b"\n") + 1
             if complete_bytes:
                 yield offset, pending[:complete_bytes]
@@ -92,7 +97,8 @@ class LineReader:
     def _chunks(self, position: int) -> Iterator[bytes]:
         """Yield the object's bytes from a position on. Raises JobError if the object ends within the split."""
         limit = self._end + OVERSHOOT_BYTES
-        # Each further request begins with the last byte of the one before: a range beyond the end would be an error.
+        # The store refuses a range that begins at the object's end, and the object's size is not known here. So each
+        # request after the first begins one byte early, with a byte that is known to exist. That byte is dropped.
         repeated_bytes = 0
         while True:
             for chunk in self._read(position - repeated_bytes, limit):
@@ -103,7 +109,7 @@ class LineReader:
             if position < self._end:
                 raise self._changed()
             if position < limit:
-                return
+                return  # The store sent less than was requested, so the object ends here.
             limit += MAX_LINE_BYTES
             repeated_bytes = 1
 

@@ -103,17 +103,23 @@ class Mapper:
             return user_error(
                 "map_lines", error, location=f"{reader.name}, lines {first_number} to {last_number}"
             )
-        index = len(batch.lines) - length_hint(unread_lines) - 1
+        read_count = len(batch.lines) - length_hint(unread_lines)
+        index = read_count - 1
         location = f"{reader.name}, line {first_number + index}"
         return user_error("map", error, location=location, record=shown(batch.lines[index]))
 
     def _collect(self, pairs: Iterator[tuple[Key, Any]], input_bytes: int) -> None:
-        """Group the pairs by key, in steps. The first pair of a step stands for the size of all its pairs."""
+        """Group the pairs by key, and make room whenever their estimated memory exceeds BUFFER_BYTES.
+
+        Measuring every pair would be slow. So the pairs are taken in steps of `_step_pairs`, and only the first pair
+        of each step is measured. The estimate assumes that the step's other pairs have the size of this sample.
+        """
         groups = self._groups
-        # The sample may miss a large value, which most likely is a piece of the input.
+        # The samples may miss a large value. Such a value is most likely a piece of the input, so the size of the
+        # input is added to the estimate.
         self._value_bytes += input_bytes
         for sample_key, sample_value in pairs:
-            known_keys = len(groups)
+            key_count_before = len(groups)
             groups[sample_key].append(sample_value)
             # Nearly all of a job's time goes into this loop, so it neither counts nor measures.
             for key, value in islice(pairs, self._step_pairs - 1):
@@ -121,8 +127,10 @@ class Mapper:
 
             key_bytes = KEY_OVERHEAD_BYTES + _memory_of(sample_key)
             value_bytes = _memory_of(sample_value)
-            self._key_bytes += (len(groups) - known_keys) * key_bytes
+            self._key_bytes += (len(groups) - key_count_before) * key_bytes
             self._value_bytes += self._step_pairs * value_bytes
+
+            # Each step is twice as long as the last, but its pairs should fill no more than 1/32 of the buffer.
             fitting_pairs = BUFFER_BYTES // 32 // (key_bytes + value_bytes)
             self._step_pairs = max(min(2 * self._step_pairs, fitting_pairs, MAX_STEP_PAIRS), 1)
             if self._key_bytes + self._value_bytes > BUFFER_BYTES:
@@ -130,7 +138,7 @@ class Mapper:
 
     def _make_room(self) -> None:
         self._combine()
-        # If combining frees little, it would soon be needed again.
+        # If combining has freed little memory, the buffer would soon be full again. So write the pairs to the file.
         if self._key_bytes + self._value_bytes > BUFFER_BYTES * 2 // 3:
             self._spill()
 

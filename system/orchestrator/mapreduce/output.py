@@ -37,9 +37,10 @@ def published_parts(bucket: Bucket, job_id: str) -> list[pb.Part] | None:
 
 
 def read_records(bucket: Bucket, parts: Iterable[pb.Part]) -> Iterator[tuple[Any, Any]]:
-    """Yield (key, value) from the parts of a job's output. A key that was a tuple is one again.
+    """Yield (key, value) from the parts of a job's output. JSON stores a tuple key as a list, which is converted back.
 
-    Raises StoreError, at the latest at the end of a part, if that part is not what its reducer wrote.
+    Raises StoreError if a part differs from what its reducer wrote. Some of that part's records may be yielded first,
+    because its checksum is known only at its end.
     """
     for part in parts:
         damaged = StoreError(f"the object {part.key} was changed after the job wrote it; run the job again")
@@ -49,7 +50,7 @@ def read_records(bucket: Bucket, parts: Iterable[pb.Part]) -> Iterator[tuple[Any
             digest.update(chunk)
             complete, _, pending = (pending + chunk).rpartition(b"\n")
             try:
-                # One call for all lines is several times faster than a call for each.
+                # Parse all complete lines as one JSON array, which is several times faster than parsing each line.
                 pairs = json.loads(b"[" + complete.replace(b"\n", b",") + b"]")
                 records = [(_as_key(key), value) for key, value in pairs]
             except (ValueError, TypeError):

@@ -70,7 +70,8 @@ def load(source: bytes, file_name: str, arguments: Mapping[str, str]) -> Program
         raise user_error(file_name, error) from None
 
     names = vars(module)
-    if ("map" in names) == ("map_lines" in names):
+    has_exactly_one_map = ("map" in names) != ("map_lines" in names)
+    if not has_exactly_one_map:
         raise JobError(f"{file_name} must define either map(file, line) or map_lines(file, lines)")
     if "reduce" not in names:
         raise JobError(f"{file_name} must define reduce(key, values)")

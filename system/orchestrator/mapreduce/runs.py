@@ -132,7 +132,7 @@ def _blocks(records: Iterable[Record]) -> Iterator[bytes]:
 
 
 def _encoded(records: Iterable[Record]) -> Iterator[bytes]:
-    """Yield the bytes of each record. One that is larger than a block becomes several records of the same key."""
+    """Yield the bytes of each record. A record that is larger than a block is split into several with the same key."""
     for record in records:
         key, values = record
         try:
@@ -145,7 +145,8 @@ def _encoded(records: Iterable[Record]) -> Iterator[bytes]:
         if len(encoded) <= BLOCK_BYTES or len(values) == 1:
             yield encoded
         else:
-            count = max(len(values) * BLOCK_BYTES // len(encoded) // 2, 1)
-            yield from _encoded(
-                (key, values[start : start + count]) for start in range(0, len(values), count)
-            )
+            # Aim at pieces of half a block. The recursive call splits any piece that is still too large.
+            values_per_block = len(values) * BLOCK_BYTES // len(encoded)
+            values_per_piece = max(values_per_block // 2, 1)
+            starts = range(0, len(values), values_per_piece)
+            yield from _encoded((key, values[start : start + values_per_piece]) for start in starts)

@@ -26,7 +26,7 @@ def cut(objects: Sequence[ObjectInfo], split_bytes: int) -> list[pb.Split]:
     """Cut each object into equal splits of at most `split_bytes`. An empty object has none."""
     splits = []
     for info in objects:
-        count = -(-info.size_bytes // split_bytes)
+        count = -(-info.size_bytes // split_bytes)  # This division rounds up.
         for index in range(count):
             start = info.size_bytes * index // count
             end = info.size_bytes * (index + 1) // count

@@ -63,7 +63,9 @@ def _accept_from_memory(self: JobRequests, request: Any) -> Any:
     step = _begin_for_client(self, request)
     if not replica.is_current:
         return step
-    accepted_ids = vars(self).setdefault("accepted_ids", {}).setdefault(replica.node.current_term, set())
+    # The class has no attribute for the jobs that this bug keeps in memory, so the first call adds one to the object.
+    accepted_ids_by_term = vars(self).setdefault("accepted_ids", {})
+    accepted_ids = accepted_ids_by_term.setdefault(replica.node.current_term, set())
     pending = pb.JobResponse(job=pb.Job(state=pb.JOB_PENDING))
     if isinstance(request, pb.SubmitJobRequest) and isinstance(step, Proposal):
         accepted_ids.add(request.spec.id)

@@ -53,13 +53,14 @@ class Following(Roles):
             self.commit_index = snapshot.index
             self.outputs.committed.append(Install(snapshot, self.mark))
         fields = {"index": snapshot.index, "term": snapshot.term, "digest": snapshot.digest}
-        # A mark is the number of a WAL record, and an event is logged only once its record is durable. The event of a
-        # restore waits for the record that has restarted the log. Other snapshot events get mark 0, and do not wait.
+        # An event is logged only when the WAL is durable up to the event's mark, which is the number of a WAL record.
+        # If the snapshot was restored, its event must wait for the record that `restart_log` has just made.
+        # Otherwise the event has nothing to wait for, and gets the mark 0.
         required_mark = self.mark if is_restored else 0
         self.outputs.events.append(Event("snapshot", fields | {"restored": is_restored}, required_mark))
 
-        # Compact only the entries that are in the snapshot, durable and committed. Keep a tail of those, so that a
-        # follower that is slightly behind needs no snapshot.
+        # An entry may be removed only if it is in the snapshot, durable and committed. The newest of these entries
+        # are kept all the same, so that a follower that is slightly behind needs no snapshot.
         last_removable_index = min(snapshot.index, self.durable_index, self.commit_index)
         tail_entries = self.config.snapshot_entries // 10
         index = self.log.before_tail(last_removable_index, tail_entries, TAIL_BYTES)

@@ -11,7 +11,8 @@ from crosswind.system.orchestrator.raft.log import EntryKind, LogEntry
 from crosswind.system.orchestrator.raft.messages import AppendEntries, AppendEntriesReply, InstallSnapshot
 from crosswind.system.orchestrator.raft.roles import State
 
-# How many entries, and bytes of commands, a leader keeps for a follower that installs a snapshot.
+# While a follower installs a snapshot, the leader keeps the entries that follow the snapshot. It keeps at most
+# `snapshot_entries` of them, or LEAST_FOR_SNAPSHOT if that is more, and at most FOR_SNAPSHOT_BYTES of their commands.
 LEAST_FOR_SNAPSHOT = 1000
 FOR_SNAPSHOT_BYTES = 64 * 1024 * 1024
 

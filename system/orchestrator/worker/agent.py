@@ -62,7 +62,9 @@ class Agent:
                 await asyncio.sleep(delay_s)
             else:
                 break
-        # Use the leader's interval if it names one (0 means none) and that is shorter than the configured one.
+
+        # The leader may ask for a shorter interval between heartbeats than the configured one. If it sends 0, it has
+        # not asked for any interval.
         self._interval_s = self._config.heartbeat_interval_s
         if response.heartbeat_interval_s > 0:
             self._interval_s = min(self._interval_s, response.heartbeat_interval_s)

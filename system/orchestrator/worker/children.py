@@ -66,7 +66,8 @@ class Children:
         if launcher is not None:
             assert launcher.stdin is not None
             launcher.stdin.close()
-            # This also waits for the end of the pipe, which a process that the program has forked may hold open.
+            # The wait needs a timeout, because `wait` also waits until the launcher's stdout is closed. A process that
+            # the job's program has forked may hold that pipe open.
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(launcher.wait(), CLOSE_TIMEOUT_S)
 
@@ -105,6 +106,6 @@ def _ended_early(code: int) -> pb.Failure:
     message = f"the task's process was ended by signal {-code} ({signal.strsignal(-code)})"
     if -code == signal.SIGKILL:
         message += "; the worker may have run out of memory"
-    # These two come from outside. Others, such as SIGSEGV, come from the program.
+    # SIGKILL and SIGTERM are sent from outside. Any other signal, such as SIGSEGV, counts as the program's own error.
     is_from_outside = -code in (signal.SIGKILL, signal.SIGTERM)
     return pb.Failure(message=message, is_user_error=not is_from_outside)

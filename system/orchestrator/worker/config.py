@@ -88,7 +88,7 @@ def parse_address_book(text: str) -> AddressBook:
         except ValueError:
             raise ValueError(f"{expected}; found {item!r}") from None
     has_duplicates = len(set(addresses)) < len(addresses)
-    # With only some ids, the worker could follow redirects to some leaders only.
+    # A redirect names the leader by its id. If only some nodes had ids, the worker could not follow every redirect.
     has_all_ids_or_none = len(by_id) in (0, len(addresses))
     if not addresses or has_duplicates or not has_all_ids_or_none:
         raise ValueError(expected)

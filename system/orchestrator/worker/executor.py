@@ -80,15 +80,20 @@ class Executor:
             work.cancel()
             lease.cancel()
             await asyncio.wait([work, lease])
-        state = (work if work in done else lease).result()
+        # Both tasks return the attempt's state at the leader. If both have ended, the result of the work counts.
+        ended_task = work if work in done else lease
+        state = ended_task.result()
         log.info(
             "Attempt ended", extra=_log_fields(assignment) | {"state": records.attempt_state_name(state)}
         )
 
+        # In these two states the child has reported its outcome, so it gets some time to exit by itself.
         if state in (pb.ATTEMPT_FINISHED, pb.ATTEMPT_FAILED):
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._children.wait(), EXIT_TIMEOUT_S)
         await self._children.kill()
+
+        # Remove the objects that nobody will read. An attempt to publish has none: it writes only the job's manifest.
         if state in LOST_STATES and assignment.attempt.phase != pb.PUBLISH:
             await self._children.discard(assignment)
 

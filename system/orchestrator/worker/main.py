@@ -58,7 +58,8 @@ async def _serve(config: Config) -> None:
         await stack.enter_async_context(_grpc_server(config))
         await stack.enter_async_context(_http_server(config, agent, registry))
         await stack.enter_async_context(executing(config))
-        # The worker serves now, with or without a control plane. The agent logs "Registered" once a leader accepts it.
+        # The worker is ready even if no control plane answers yet. The agent logs "Registered" later, when a leader
+        # has accepted the worker.
         log.info("Worker ready")
         await agent.run()
 
@@ -82,7 +83,7 @@ async def _grpc_server(config: Config) -> AsyncIterator[None]:
             f"LISTEN_ADDR={config.listen_address!r}: cannot listen there; is the port taken?"
         ) from None
     await server.start()
-    # Create the store's client in advance only if the settings name a store. Otherwise no task may ever need it.
+    # Create the store's client in advance only if the settings name a store. Otherwise the client may never be needed.
     warm_up_task = asyncio.create_task(store.warm_up()) if config.store_endpoint else None
     try:
         yield

@@ -52,8 +52,11 @@ def _from_answer(action: str, response: Mapping[str, Any]) -> StoreError:
         return NoSuchObject(message)
     if status == 412:
         return PreconditionFailed(message)
-    # The following errors may be temporary, and leave the outcome unknown: an error inside a successful or unreadable
-    # response (a status below 300), a server error, and the codes for an overloaded store and for a timeout.
-    if status < 300 or status >= 500 or code in ("SlowDown", "RequestTimeout"):
+
+    # The following errors may be temporary, and they leave the outcome of the request unknown.
+    # A status below 300 means that the error is inside a successful response, or that the response was unreadable.
+    has_no_error_status = status < 300
+    is_server_error = status >= 500
+    if has_no_error_status or is_server_error or code in ("SlowDown", "RequestTimeout"):
         return StoreUnavailable(message)
     return StoreError(message)

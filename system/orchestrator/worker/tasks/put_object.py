@@ -34,7 +34,9 @@ async def _put(store: ObjectStore, arguments: Mapping[str, str]) -> dict[str, st
     except PreconditionFailed:
         return {}
     except NoSuchObject:
-        if if_match is None:  # then the bucket is missing
+        # With `if_match`, a missing object just means that the condition did not hold. A put without it needs no
+        # existing object, so the bucket must be missing, which is a real error.
+        if if_match is None:
             raise
         return {}
     return {"etag": etag}
