@@ -47,7 +47,7 @@ def up() -> None:
         images.build()
     ports = chosen_ports(settings())
     _remove_earlier_release()
-    # A cluster that runs already holds its ports itself, so they need to be free only otherwise.
+    # If the cluster is running already, its own containers hold the ports, and that is no conflict.
     if not _is_up():
         require_free(ports)
 

@@ -101,8 +101,8 @@ def _provide_store(variables: Mapping[str, str], base: str) -> None:
     """
     requested = variables.get("MINIO_IMAGE", DEFAULT_STORE)
     name = NAMES["minio"]
-    # If the volume has data of SeaweedFS, MinIO's own image would show no objects. The image that is built here
-    # has both servers.
+    # MinIO cannot read the files of SeaweedFS. So if the volume has such files, MinIO's official image would show no
+    # objects. In that case the image is built below, with both servers in it.
     needs_both = requested == DEFAULT_STORE and store.volume_has_seaweedfs(NAMES["gateway"])
     if requested != "seaweedfs" and not needs_both and _is_available_or_pulled(requested):
         _build_stage("minio", name, base, requested)

@@ -105,11 +105,10 @@ def serving(port: int, image: str) -> str:
             server = connection.getresponse().getheader("Server", "unnamed")
     except (OSError, http.client.HTTPException) as error:  # the engine may be on another machine
         return f"unknown, since port {port} of this machine does not answer: {error}"
-    # This is the version of MinIO in the image, or "" if the image has none.
-    version = _version(image)
+    minio_version = _version(image)  # It is "" if the image has no MinIO.
     if not server.startswith("SeaweedFS"):
-        return f"{server} {version}".strip()
-    if version:
+        return f"{server} {minio_version}".strip()
+    if minio_version:
         return (
             "SeaweedFS, since the volume has its data; `make sim-reset` removes the data, and then MinIO runs"
         )

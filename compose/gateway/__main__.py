@@ -36,23 +36,27 @@ def main() -> int:
 
 def run(config: Config) -> None:
     """Set up the network, and forward packets until an exception. Raises SetupError and OSError."""
-    # Route the traffic between clouds into TUN devices. A network is identified by the second octet of its address.
-    # A leg is the gateway's interface in one network. Published ports arrive through one more network, the edge.
+    # Find the gateway's interface in each network, which is called a leg. A network is identified by the second octet
+    # of its address. Each cloud has a network, and connections to published ports arrive through the network EDGE.
     octets = list(CLOUDS.values())
     if config.published:
         octets.append(EDGE)
     legs_by_octet = setup.find_legs(config.subnet, octets)
     legs = {cloud: legs_by_octet[octet] for cloud, octet in CLOUDS.items()}
+
+    # Route the traffic between each pair of clouds into a TUN device, from which this process reads it.
     setup.forbid_forwarding(config.published, legs_by_octet.get(EDGE))
     mtu_bytes = max(leg.mtu_bytes for leg in legs.values())
     tuns = setup.open_devices(CLOUD_PAIRS, mtu_bytes)
     setup.allow_routing([setup.device_name(pair) for pair in tuns])
     setup.route_into_devices(legs, CLOUD_PAIRS, config.subnet)
 
-    # Create the links. With netem the kernel adds the base latency, so this process adds none.
+    # `base_ns` is the latency that this process adds between clouds. With the backend "netem" it is 0, because the
+    # kernel adds the latency.
     one_way_ns = links.one_way_ns(config)
     backend = netem.choose(config.backend, {setup.device_name(pair): ns for pair, ns in one_way_ns.items()})
     base_ns = one_way_ns if backend == "tun" else dict.fromkeys(one_way_ns, 0)
+
     # A site is one container of the cluster. Each ordered pair of sites in different clouds gets a link. A crossing is
     # the TUN device between two clouds, with a default link for the packets of other addresses.
     site_links = links.site_links(config, base_ns)
@@ -69,7 +73,8 @@ def run(config: Config) -> None:
     answer = ControlHandler(site_links, status, time.monotonic_ns).answer
     with ControlServer(config.socket, answer) as server:
         delayer = Delayer(crossings, links.by_addresses(config, site_links), server)
-        # Only now do the other containers find the gateway, so that no packet arrives before it is ready.
+        # The gateway takes the addresses through which the other containers route only in this last step, so that no
+        # packet arrives before the gateway is ready.
         setup.take_addresses(legs, config.subnet)
         log.info(
             "Gateway ready", **status, jitter_ms=config.jitter_ms, seed=config.seed, sites=len(config.sites)

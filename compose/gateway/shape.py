@@ -79,8 +79,9 @@ class Shape:
     def fate(self, now_ns: int, size_bytes: int) -> Fate:
         """Decide when the packet that arrives now is due, and whether it is dropped, duplicated or corrupted.
 
-        This must be called for each packet of the link, in order of arrival. `_in_force` has the active faults.
+        This must be called for each packet of the link, in order of arrival.
         """
+        # Without faults and jitter, the packet only gets the fixed delay.
         if not self._in_force and not self._jitter_ns:
             return Fate(self._in_order(now_ns + self._delay_ns))
         if self._happens("loss"):
@@ -137,6 +138,7 @@ class Shape:
         """Return how many held-back packets a packet overtakes. Forget them, so that each is counted once."""
         if not self._held_back_ns:
             return 0
+        # Packets that were due by now have left already, and cannot be overtaken any more.
         del self._held_back_ns[: bisect_right(self._held_back_ns, now_ns)]
         first_later = bisect_right(self._held_back_ns, due_ns)
         overtaken = len(self._held_back_ns) - first_later

@@ -29,8 +29,8 @@ def keep_to_the_gateway(home_cloud: str) -> None:
         flush_routes({"dev": leg.device})
         run("ip", "route", "replace", leg.gateway, "dev", leg.device, "src", leg.address, "scope", "link")
     if home is not None:
-        # The default route leads to all other clouds. With a route to each, the engine would refuse to connect
-        # their networks again: "conflicts with existing route".
+        # One default route leads to all other clouds. If each cloud had a route of its own, Docker would refuse to
+        # connect the container to that cloud's network again, with the error "conflicts with existing route".
         run("ip", "route", "replace", "default", "via", home.gateway, "dev", home.device, "src", home.address)
 
 
