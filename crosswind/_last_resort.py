@@ -19,8 +19,8 @@ class _Finder:
         """Let the old imports `checkers` and `harness` find our packages, unless another module has the name."""
         if name not in ("checkers", "harness"):
             return None
-        # This finder is the last resort, so it also gives way to those that were added after it, such as the finder
-        # of an editable install.
+        # Any other module with this name must win. Python has already asked the finders before this one. Ask the
+        # finders that were added later too, such as the finder of an editable install.
         later_finders = sys.meta_path[sys.meta_path.index(_Finder) + 1 :]
         for finder in later_finders:
             spec = finder.find_spec(name, None) if hasattr(finder, "find_spec") else None

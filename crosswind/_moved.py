@@ -270,7 +270,8 @@ class _Remembering(ModuleType):
     def __getattr__(self, name: str) -> object:
         old_module = self.__name__.removeprefix("crosswind.")
         new_name = MOVED.get(f"{old_module}:{name}") or MOVED.get(f"{old_module}.{name}")
-        # If all names of a module have moved, that does not include Python's own names, nor real submodules.
+        # An entry "module:*" in MOVED says that all names of a module have moved. It does not apply to Python's own
+        # names, such as `__path__`, nor to submodules that still exist.
         wildcard = MOVED.get(f"{old_module}:*")
         if wildcard and not name.startswith("__") and not find_spec(f"{self.__name__}.{name}"):
             new_name = wildcard.replace("*", name)
