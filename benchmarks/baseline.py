@@ -56,6 +56,7 @@ async def running(
     """Run a cluster of each kind at each of these distances, side by side. Their rounds add to `samples`."""
     with tempfile.TemporaryDirectory(prefix="crosswind-baseline-") as folder:
         clusters: list[Cluster] = []
+        # `Rounds` wants the slowest clusters first, which are those with the longest round trip.
         for distances in sorted(all_distances, key=lambda each: -max(astuple(each))):
             for kind in kinds:
                 seed = next(_SEEDS)
@@ -89,7 +90,7 @@ async def run(options: argparse.Namespace) -> Study:
 
     samples = Samples()
     all_distances = list(dict.fromkeys(options.round_trips_ms))
-    # A millisecond matters for a commit, so each distance has the machine to itself.
+    # A commit's latency must be exact to a millisecond, so only the clusters of one distance run at a time.
     for distances in all_distances:
         async with running(kinds, [distances], samples) as rounds:
             await rounds.measure_commits(options.commits)
@@ -98,6 +99,7 @@ async def run(options: argparse.Namespace) -> Study:
     one_at_a_time = options.one_at_a_time or options.cluster == "docker"
     groups = [[distances] for distances in all_distances] if one_at_a_time else [all_distances]
     for number, group in enumerate(groups):
+        # The time that is left is divided equally among this group and the later ones.
         left_s = started_s + 60 * options.minutes - time.monotonic()
         deadline_s = time.monotonic() + left_s / (len(groups) - number)
         async with running(kinds, group, samples) as rounds:

@@ -57,8 +57,10 @@ def _draw_system(axes: Axes, system: str, settings: Sequence[Setting], values: V
     """Draw a system's medians and quartiles, where its samples support them."""
     colour, marker, size = _STYLES[system]
     positions = _positions(settings)
-    are_clouds = settings[0].leader is not None
-    if are_clouds:
+    # The horizontal axis shows either the distance or the leader's cloud. At each cloud, the markers of the two systems
+    # stand side by side, and no line connects the clouds.
+    is_axis_of_clouds = settings[0].leader is not None
+    if is_axis_of_clouds:
         positions = [position + (-0.08 if system == OURS else 0.08) for position in positions]
 
     medians = []
@@ -67,10 +69,12 @@ def _draw_system(axes: Axes, system: str, settings: Sequence[Setting], values: V
         median = supported_quantile(values_ms, 0.5)
         medians.append(math.nan if median is None else median)
         upper_quartile = supported_quantile(values_ms, 0.75)
+        # `supported_quantile` requires enough samples above a quantile, but the lower quartile needs enough samples
+        # below it. So it is computed as the upper quartile of the negated values.
         negated_lower_quartile = supported_quantile([-value for value in values_ms], 0.75)
         if upper_quartile is not None and negated_lower_quartile is not None:
             axes.vlines(position, -negated_lower_quartile, upper_quartile, colour, lw=0.7 * size, alpha=0.4)
-    line = "" if are_clouds else "-"
+    line = "" if is_axis_of_clouds else "-"
     axes.plot(positions, medians, color=colour, marker=marker, markersize=size, linestyle=line, label=system)
 
 

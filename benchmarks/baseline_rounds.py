@@ -50,15 +50,16 @@ class Rounds:
         await _together(map(_bring_back, self._clusters, self._leaders))
 
     async def measure_commits(self, count: int) -> None:
-        """Measure so many commits in each cluster, and with unequal distances so many with each leader.
+        """Measure `count` commits in each cluster. With unequal distances, do that with a leader in each cloud.
 
-        All clusters must have the same distances, and no others may run. Since the orchestrator cannot hand its
-        leadership over, leaders are killed until each cloud has had its turn.
+        All clusters must have the same distances, and no other clusters may run. The orchestrator cannot hand its
+        leadership over, so leaders are killed until each cloud has led.
         """
         wanted_leaders = 1 if self._clusters[0].distances.are_equal else len(CLOUDS)
         measured_leaders: list[set[str]] = [set() for _ in self._clusters]
         for _ in range(MAX_ROUNDS_FOR_ALL_LEADERS):
             await self._find_leaders()
+            # A cluster's turn is its index. Only the clusters whose leader has not been measured yet take part.
             turns = [
                 turn for turn, leader in enumerate(self._leaders) if leader not in measured_leaders[turn]
             ]
@@ -77,7 +78,7 @@ class Rounds:
             # The first call on a connection is slower, and a restarted node may have to catch up. It is not measured.
             with suppress(NotCommittedError):
                 await cluster.commit(self._leaders[turn])
-            await cluster.elections()
+            await cluster.elections()  # Discard the elections so far.
 
         self._leaders = [""] * len(self._clusters)
         await _together(find(turn, cluster) for turn, cluster in enumerate(self._clusters))
@@ -109,7 +110,7 @@ class Rounds:
         cluster = self._clusters[turn]
         await asyncio.sleep(TURN_S * turn)
         leader = self._leaders[turn] = await _agreed_leader(cluster)
-        await cluster.elections()
+        await cluster.elections()  # Discard the elections so far.
 
         last_write = asyncio.create_task(cluster.commit(leader))
         await asyncio.sleep(LAST_WRITE_S)
@@ -127,6 +128,7 @@ class Rounds:
             with suppress(NotCommittedError):
                 await last_write
 
+        # If the leadership changed by itself before the kill, the sample does not measure a failover.
         if successor.at_s < killed_s or successor.cloud == leader:
             self._samples.left_out[cluster.system] += 1
             return
@@ -151,7 +153,7 @@ class Rounds:
 
 
 async def _has_lost_its_leader(cluster: Cluster, leader: str) -> bool:
-    """Return whether a node no longer leads. etcd then passes a write on, so that it measures another distance."""
+    """Return whether another node was elected. etcd then forwards a write to that node, which spoils the sample."""
     return any(elected.cloud != leader for elected in await cluster.elections())
 
 

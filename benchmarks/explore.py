@@ -46,7 +46,8 @@ def costs_s(fault: str) -> list[float]:
     with contextlib.redirect_stdout(io.StringIO()):
         result = crosswind.explore(Store, write, fault, repeats=WRITES)
     assert result.complete
-    # Three runs come before the trials, and each trial has two. The cost is the time between one run and the next.
+    # The scenario runs three times before the trials, and twice in each trial. A run's cost is the time from its end to
+    # the start of the next run.
     trial_runs = runs[3 : 3 + 2 * len(result.trials)]
     return [next_start_s - end_s for (_, end_s), (next_start_s, _) in itertools.pairwise(trial_runs)]
 

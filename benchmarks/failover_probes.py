@@ -127,7 +127,7 @@ class Probes:
         """Time a call to a random node, and record how much longer than `distance_ms` one way takes."""
         stub = self._rng.choice(stubs)
         request = orchestrator_pb2.StatusRequest(cluster_id=self._cluster_id)
-        # The first call finds the connection broken, or mends it.
+        # Only the second call is timed, because the first one may have to reconnect after a kill.
         for _ in range(2):
             began_ns = time.monotonic_ns()
             await stub.Status(request, timeout=TIMEOUT_S, wait_for_ready=True)

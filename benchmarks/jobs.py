@@ -194,7 +194,7 @@ async def beside_dask(session: Session, rounds: int) -> Section:
         style: median([(await session.submit(program, FILES)).seconds for _ in range(rounds)])
         for style, program in programs.items()
     }
-    # Neither system has to share the cores with the other's idle processes.
+    # Stop our cluster while Dask is measured, so that Dask need not share the cores with our idle processes.
     processes = [*session.cluster.nodes, *session.cluster.workers]
     await session.cluster.stop_nodes(processes)
     dask_s = await _time_dask(session, list(programs), rounds)
@@ -267,15 +267,14 @@ async def growth(session: Session) -> Section:
         ("word count", WORDCOUNT, 10 * FILES, session.corpus.words),
         ("all lines through the shuffle", str(shuffle_all), 3 * FILES, session.corpus.first_words),
     ]
-    workers = await session.cluster.start_nodes(
-        session.cluster.workers
-    )  # They run, so this only reports their pids.
+    # The workers are running already, so `start_nodes` only reports their pids.
+    workers = await session.cluster.start_nodes(session.cluster.workers)
     pids = [report["pid"] for report in workers.values() if report["pid"] is not None]
 
     rows = []
     missed = []
     for label, program, files, expected in cases:
-        session.input_prefix(files)
+        session.input_prefix(files)  # This uploads the input, before the measurement begins.
         submission = asyncio.create_task(session.submit(program, files, expected=expected))
         peak_mb = 0.0
         while not submission.done():

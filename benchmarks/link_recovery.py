@@ -184,7 +184,7 @@ async def main() -> None:
             if is_cut:
                 # The request is not awaited, so that its answer does not lengthen the cut.
                 cutting = asyncio.create_task(supervision.ask("cut", links=links, kind="packets"))
-                await asyncio.sleep(0)
+                await asyncio.sleep(0)  # Let the task start, so that it sends the request.
                 cutting.add_done_callback(lambda task: task.result())
             else:
                 await supervision.ask("mend", links=links)

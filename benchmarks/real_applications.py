@@ -90,8 +90,9 @@ def explore(crosswind: Path, folder: Path, log: Path, options: argparse.Namespac
         for line in process.stdout or ():
             log_file.write(f"{time.monotonic() - began_s:6.1f} {line}")
             if line.startswith("recorded "):
+                # The recording has ended. All later times count from here.
                 began_s = time.monotonic()
-            elif line.startswith("FOUND serial"):
+            elif line.startswith("FOUND serial"):  # This line reports a race.
                 races.setdefault(line, time.monotonic() - began_s)
             elif line.startswith("Report: "):
                 report = (folder / line.removeprefix("Report: ").strip()).with_name("exploration.json")

@@ -72,7 +72,8 @@ def environment(part: str, side: str) -> dict[str, str]:
 def alarms_of(outcomes: Sequence[Outcome], directory: Path) -> list[Alarm]:
     """Return an alarm for each failure of each run, in the order of time.
 
-    A run that repeats or shrinks a failure only reveals its cause, so its alarm gets the time of the original.
+    A hunt repeats and shrinks a failing run to learn the cause. If such a later run shows the same failure, it has
+    found nothing new, so its alarm gets the time of the original alarm.
     """
     alarms = []
     # {(the number of a run, a symptom that it showed, whether it dropped entries): the time of that alarm}
@@ -81,7 +82,8 @@ def alarms_of(outcomes: Sequence[Outcome], directory: Path) -> list[Alarm]:
         if not outcome.failures:
             continue
         attempt = outcome.attempt
-        # Whether a PySyncObj node dropped journal entries at its start. Clients cannot tell that bug from others.
+        # One bug makes a PySyncObj node drop journal entries at its start. To clients it looks like any other loss,
+        # so it is recognised in the nodes' logs.
         dropped = has_dropped(directory / outcome.directory)
         for failure in outcome.failures:
             symptom = failure.name.symptom

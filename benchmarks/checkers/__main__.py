@@ -104,7 +104,7 @@ def _histories(max_operations: int, cache: Path) -> list[tuple[Source, int, str,
                 if size <= max_operations:
                     path = recorder.submit(history, source, size, cache).result()
                     histories.append((source, size, "", path))
-        # Add a copy of each history of the first source in which values repeat, since that is harder to judge.
+        # A history in which values repeat is harder to judge. So add such a copy of each history of the first source.
         for source, size, _, path in list(histories):
             if source == SOURCES[0]:
                 copy = recorder.submit(with_few_values, path).result()

@@ -36,15 +36,17 @@ def _round(model: str, key: int, n: int) -> list[CallSpec]:
         return "txn", [[f, *argument] for f, argument, _ in steps], [[f, *result] for f, _, result in steps]
 
     so_far = list(range(1, n + 1))
-    # For long-fork, two rounds share a pair of fresh keys. The even round writes the first key, and the odd round the
-    # second. Each round then reads both keys, and `fork` holds these two reads. There is no round 0, so the pair's key
-    # with the number 0 is never written.
+
+    # For long-fork, two rounds share a pair of fresh keys. The even round writes the first key, and the odd round
+    # writes the second. Each round then reads both keys, and `fork` holds these two reads.
     pair_start = (key * ROUNDS + n) // 2 * 2
     fork: list[CallSpec] = []
     for offset in (0, 1):
         fork_key = pair_start + offset
+        # The key 0 is never written, because there is no round 0.
         is_written = offset <= n % 2 and fork_key != 0
         fork.append(("r", [fork_key, None], [fork_key, 1 if is_written else None]))
+
     # Some models need a position that is unique among all keys and grows with time. CONCURRENT_KEYS keys run at once.
     batch_number, lane = divmod(key, CONCURRENT_KEYS)
     position = (batch_number * ROUNDS + n) * CONCURRENT_KEYS + lane

@@ -30,8 +30,8 @@ def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float |
     until_s: the deadline, on the clock time.monotonic
     """
     with tempfile.TemporaryDirectory() as directory:
-        # Run in a folder that holds only a link to the benchmarks. In the repository's root, the older checkout's
-        # Python would import this checkout's crosswind.
+        # Run in a folder that holds only a link to the benchmarks. Python imports from the working directory first, so
+        # in this repository's root, even the Python of an older checkout would import this checkout's crosswind.
         Path(directory, "benchmarks").symlink_to(Path(__file__).resolve().parents[1])
         command = [str(python), "-m", "benchmarks.first_failure.programs", name, mode]
         began_s = time.monotonic()

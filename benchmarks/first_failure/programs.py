@@ -118,8 +118,8 @@ def run(name: str, fixed: bool, app: App, key: str) -> None:
     if name not in checks:
         app.eventually(lambda: store().get(key) == "done", WITHIN_S)
         return
-    # A server that a fault has killed may still be starting, so errors are retried. A false result must not be retried.
-    # It is therefore wrapped in a list, which `eventually` takes for true.
+    # A server that a fault has killed may still be starting, so `eventually` repeats the check after an error. It would
+    # also repeat a check that returns False. To prevent that, the result is wrapped in a list, which is always true.
     [holds] = app.eventually(lambda: [checks[name]()], WITHIN_S)
     assert holds, f"the result of {name} is wrong"
 

@@ -43,8 +43,8 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
 
     scale: a factor that shrinks the numbers of operations
     """
-    # Measure a run of 12 s, a bare loop of 4 s, and that loop on one core. They take turns, since a shared machine
-    # changes its speed from minute to minute.
+    # Compare the rate of a real run with that of a bare loop, which sends the same operations without the harness.
+    # The measurements take turns, because the speed of a shared machine changes from minute to minute.
     rates = [
         (registers(12, folder).rate, bare.rate(4, folder), bare.rate(4, folder, pinned=True))
         for _ in range(math.ceil(ROUNDS * scale))
@@ -59,6 +59,7 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
         "0.5",
         rate >= 0.5 * bare_rate,
     )
+
     # `registers` takes a duration, so the wanted number of operations is divided by the measured rate.
     medium_run = registers(400_000 * scale * SPARE / rate, folder)
     yield (

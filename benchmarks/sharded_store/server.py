@@ -57,7 +57,9 @@ class Shard:
         self.file.truncate(size)
         os.fsync(self.file)
         sync_directory()
-        # A prepared transaction locks its keys. With this bug, those from before the restart lock nothing.
+
+        # A prepared transaction locks its keys, unless it is in `unlocked`. With the bug "forgets-locks", the
+        # transactions that were prepared before the restart lose their locks.
         self.unlocked = set(self.prepared) if bug == "forgets-locks" else set()
 
     def log(self, *record: Any) -> None:
@@ -150,7 +152,7 @@ class Node:
         if node == self.number:
             return await getattr(self, f"on_{method}")(*arguments)
         host, port = self.addresses[node].split(":")
-        # A connection is used again after a whole reply. After an error or a timeout, it is closed.
+        # A connection returns to the pool only after a whole reply. After an error or a timeout, `on_error` closes it.
         with contextlib.ExitStack() as on_error:
             async with asyncio.timeout(CALL_TIMEOUT_S):
                 pool = [
@@ -216,9 +218,9 @@ class Node:
         commit_timestamp = 0  # while it is 0, `deliver` aborts the transaction
         rows: dict[str, Any] = {}
         try:
-            start = await self.call(oracle, "timestamp")
+            snapshot_timestamp = await self.call(oracle, "timestamp")
             for node, spans in spans_by_node.items():
-                rows |= await self.call(node, "read", spans, start)
+                rows |= await self.call(node, "read", spans, snapshot_timestamp)
             # `evaluate` also stores each step's write in `rows`, from which the writes are taken below.
             results = [evaluate(rows, *step) for step in steps]
 
@@ -228,7 +230,7 @@ class Node:
                     participants.append(node)
                     writes = {key: rows[key] for key in written_keys if self.owner(key) == node}
                     part = {"by": self.number, "spans": spans, "writes": writes}
-                    await self.call(node, "prepare", name, start, part)
+                    await self.call(node, "prepare", name, snapshot_timestamp, part)
                 commit_timestamp = await self.call(oracle, "timestamp")
                 self.shard.log("decide", name, {"at": commit_timestamp, "nodes": participants})
         except OSError as error:
@@ -239,7 +241,10 @@ class Node:
         return results
 
     async def deliver(self, name: str, at: int, nodes: list[int]) -> None:
-        """Tell the participants to commit at a timestamp, or to abort if it is 0. Forget it once all know."""
+        """Tell the participants to commit at the timestamp `at`, or to abort if `at` is 0.
+
+        Once all participants have acknowledged the decision, the coordinator forgets it.
+        """
         calls = [self.call(node, "finish", name, at) for node in nodes]
         errors = await asyncio.gather(*calls, return_exceptions=True)  # a call that succeeds returns None
         if not any(errors):
