@@ -103,10 +103,13 @@ def write(root: Path, call: Call, flags: int = 0) -> None:
         size = call.size
         if flags & os.O_APPEND:
             offset = os.fstat(file).st_size
-        elif flags & os.O_DSYNC:  # ext4 syncs only the bytes that are written: write all
+        elif flags & os.O_DSYNC:
+            # With this flag, ext4 syncs only the bytes that are written, but our disk syncs the whole file.
+            # Overwriting the whole file makes both do the same.
             offset = 0
             size = max(size, os.fstat(file).st_size)
-        if flags & os.O_DIRECT:  # takes only whole blocks
+        if flags & os.O_DIRECT:
+            # O_DIRECT accepts only whole blocks, so the size is rounded up.
             size += -size % BLOCK_BYTES
         with mmap.mmap(-1, size) as data:
             data[:] = call.byte.encode() * size

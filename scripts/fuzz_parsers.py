@@ -34,7 +34,7 @@ def check(data: bytes) -> None:
         for piece in pieces:
             assert "raised" not in piece.exchange.problem, piece.exchange.problem
             assert piece.label is None or (piece.label.isprintable() and len(piece.label) < 600), piece.label
-            # The chunk's length serves as a coin, so that the fuzzer tries it with and without the error.
+            # The error is injected only if the chunk's length is odd, so that the fuzzer can reach both cases.
             if piece.error and len(chunk) % 2:
                 watcher.give_error(piece)
             watcher.forward(piece)

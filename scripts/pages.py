@@ -146,10 +146,13 @@ def _relevant_ops(run: Run, anomaly_indices: frozenset[int]) -> Iterator[Op]:
         changes_nothing = call.type == "fail" or call.invoke.f in needless_reads
         if changes_nothing and call not in anomaly_calls:
             continue
-        if call.invoke.time_ns <= until_ns and (not has_keys or call.invoke.value[0] in keys):
-            yield call.invoke
-            if call.completion is not None and call.completion.time_ns <= until_ns:
-                yield call.completion
+        if call.invoke.time_ns > until_ns:
+            continue
+        if has_keys and call.invoke.value[0] not in keys:
+            continue
+        yield call.invoke
+        if call.completion is not None and call.completion.time_ns <= until_ns:
+            yield call.completion
     yield from _fault_ops(run, until_ns)
 
 

@@ -17,7 +17,7 @@ from crosswind.nemesis import NEMESES
 from crosswind.nemesis.does import About
 
 MARKER = re.compile(r"^(<!-- table: (\w+)(?: of (\S+))? -->\n)(?:\|.*\n)*", re.MULTILINE)
-# The help lists all faults or workloads, which have tables of their own.
+# Matches a long list of names in a help text, such as that of all faults. These have tables of their own in the docs.
 _LIST = re.compile(r"([a-z-]+, [a-z-]+, )(?:[a-z-]+, ){7,}(?!or\b)[a-z-]+")
 # The line of a docstring that explains arguments, as in "only, skip: a text".
 _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +(.*(?:\n +\S.*)*)", re.MULTILINE)
