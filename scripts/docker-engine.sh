@@ -20,7 +20,7 @@ install_packages() {
     # Debian 13 has the command in a package of its own.
     [ -n "${missing##* docker.io*}" ] || ! apt-cache show docker-cli >/dev/null 2>&1 || missing="$missing docker-cli"
     # shellcheck disable=SC2086 - a list of words
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $missing >/dev/null
+    DEBIAN_FRONTEND=noninteractive apt-get install -o DPkg::Lock::Timeout=300 -y -qq --no-install-recommends $missing >/dev/null
     say "installed$missing"
 }
 
