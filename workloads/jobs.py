@@ -32,6 +32,9 @@ REPEATABLE_EVERY = 2
 # One in so many jobs is meant to fail, beginning with an early one, so that a short run has one too.
 FAILING_EVERY = 7
 FIRST_FAILING = 3
+# At the end, submissions that got no answer are sent again. An outage can cause hundreds of them, but only its first
+# few can have been cut off halfway. So only this many count after each submission that was accepted.
+RETRIES_PER_OUTAGE = 2 * OPEN_JOBS
 # The share of reads that ask for an unfinished job. The others ask for any of the RECENT_JOBS newest.
 READS_OF_OPEN_JOBS = 0.7
 RECENT_JOBS = 20
@@ -67,6 +70,8 @@ class Jobs(Workload):
         self._last_number = 0
         self._repeatable: list[str] = []
         self._submissions: dict[str, Submission] = {}  # of all jobs that were sent, in that order
+        self._unanswered: set[str] = set()  # the jobs to send again at the end, unless they turn up
+        self._sent_since_acceptance = 0
         self._recent: deque[str] = deque(maxlen=RECENT_JOBS)
         # The jobs that may be waiting or running. It is a dict, because the order of a set depends on the process.
         self._open: dict[str, None] = {}
@@ -135,6 +140,9 @@ class Jobs(Workload):
             self._submissions[job] = submission
             self._recent.append(job)
             self._open[job] = None
+            self._sent_since_acceptance += 1
+            if self._sent_since_acceptance <= RETRIES_PER_OUTAGE:
+                self._unanswered.add(job)
 
         submit = client.submit_failing if submission.get("fails") else client.submit
         try:
@@ -142,7 +150,10 @@ class Jobs(Workload):
         except Fail:
             if is_new:
                 self._open.pop(job, None)
+                self._unanswered.discard(job)
             raise
+        self._unanswered.discard(job)
+        self._sent_since_acceptance = 0
         # A read may have found no such job while the submission was under way.
         self._open[job] = None
 
@@ -155,10 +166,15 @@ class Jobs(Workload):
     def drains(self, *, first: bool) -> Sequence[Drain]:
         with_attempts = first and self._has_attempts
         final_job = None
+        retries = {}
         if first:
+            retries = {job: self._submissions[job] for job in self._unanswered}
             final_job = self._new_submission(MIN_RECORDS)
             final_job["final"] = True
-        return [_LastLook(self._submissions, final_job, self.catch_up_s, with_attempts=with_attempts).reads]
+        last_look = _LastLook(
+            self._submissions, retries, final_job, self.catch_up_s, with_attempts=with_attempts
+        )
+        return [last_look.reads]
 
     @property
     def long_drain_s(self) -> float:  # type: ignore[override]
@@ -171,13 +187,23 @@ class _LastLook:
     The final job shows that the scheduler still works. The outputs are read last, because the retry of one job may
     damage another that has long ended. After an error, the harness calls `reads` again with a new client. It goes on
     where it stopped.
+
+    retries: the submissions to send again if the scheduler does not know their jobs, as a real client would. One
+             that has stored only a job's name may take the retry for a duplicate, and never run the job
     """
 
     def __init__(
-        self, jobs: Collection[str], final_job: Submission | None, timeout_s: float, *, with_attempts: bool
+        self,
+        jobs: Collection[str],
+        retries: Mapping[str, Submission],
+        final_job: Submission | None,
+        timeout_s: float,
+        *,
+        with_attempts: bool,
     ) -> None:
         self._awaited = deque(jobs)
         self._unread = deque(jobs)
+        self._retries = dict(retries)
         self._unsent_job = final_job
         self._timeout_s = timeout_s
         self._with_attempts = with_attempts
@@ -212,8 +238,13 @@ class _LastLook:
         """Ask for the jobs in turn until all have ended, or until none has been seen to end for too long."""
         turn_began_s = self._now_s()
         while self._awaited and self._now_s() - self._last_progress_s < self._timeout_s:
-            answer = yield "state", {"job": self._awaited[0]}
-            if answer["state"] is None or answer["state"] in ENDED:
+            job = self._awaited[0]
+            answer = yield "state", {"job": job}
+            if answer["state"] is None and job in self._retries:
+                # The retry is sent only once, because the scheduler may refuse it. The job stays awaited.
+                self._last_progress_s = self._now_s()
+                yield "submit", self._retries.pop(job)
+            elif answer["state"] is None or answer["state"] in ENDED:
                 self._awaited.popleft()
                 self._last_progress_s = self._now_s()
             elif self._now_s() - turn_began_s >= TURN_S:

@@ -9,7 +9,7 @@ import pytest
 
 from crosswind.system.interface import Fail
 from crosswind.workloads.answers import ShapeError
-from crosswind.workloads.jobs import OPEN_JOBS, Jobs
+from crosswind.workloads.jobs import OPEN_JOBS, RETRIES_PER_OUTAGE, Jobs
 
 
 class Client:
@@ -151,3 +151,28 @@ def test_the_final_reads_follow_jobs_that_end_in_any_order_and_read_outputs_last
     assert [f for f, _ in operations if f in ("submit", "output")] == ["submit"] + ["output"] * (
         OPEN_JOBS + 1
     )
+
+
+@pytest.mark.parametrize(
+    ("error", "state", "retry_count"),
+    [(TimeoutError, None, RETRIES_PER_OUTAGE), (TimeoutError, "succeeded", 0), (Fail, None, 0)],
+)
+def test_the_final_reads_retry_the_first_unanswered_submissions_of_unknown_jobs(error, state, retry_count):
+    class Down(Client):
+        async def submit(self, job, records):
+            raise error("down")
+
+    submissions = [{"job": f"old{number}", "records": [number]} for number in range(30)]
+
+    async def run():
+        workload = Jobs(without={"submit_failing"})
+        for submission in submissions:
+            with pytest.raises(error):
+                await workload.call(Down(), "submit", submission)
+        return await last_look(workload, Client(state))
+
+    operations = asyncio.run(run())
+    retries = [value for f, value in operations if f == "submit" and not value.get("final")]
+    assert retries == submissions[:retry_count]
+    for retry in retries:
+        assert operations[operations.index(("submit", retry)) + 1] == ("state", {"job": retry["job"]})
