@@ -165,16 +165,26 @@ class Jobs(Workload):
 
     def drains(self, *, first: bool) -> Sequence[Drain]:
         with_attempts = first and self._has_attempts
-        final_job = None
+        final_jobs = []
         retries = {}
         if first:
             retries = {job: self._submissions[job] for job in self._unanswered}
-            final_job = self._new_submission(MIN_RECORDS)
-            final_job["final"] = True
+            final_jobs = self._final_jobs()
         last_look = _LastLook(
-            self._submissions, retries, final_job, self.catch_up_s, with_attempts=with_attempts
+            self._submissions, retries, final_jobs, self.catch_up_s, with_attempts=with_attempts
         )
         return [last_look.reads]
+
+    def _final_jobs(self) -> list[Submission]:
+        """Return a long job that must succeed, after a short one that fails beside it and must not harm it."""
+        submissions = []
+        if self._can_fail:
+            failing_job = self._new_submission(MIN_RECORDS)
+            failing_job["fails"] = True
+            submissions.append(failing_job)
+        final_job = self._new_submission(MAX_RECORDS)
+        final_job["final"] = True
+        return [*submissions, final_job]
 
     @property
     def long_drain_s(self) -> float:  # type: ignore[override]
@@ -182,9 +192,9 @@ class Jobs(Workload):
 
 
 class _LastLook:
-    """The final reads: they wait for all jobs to end, run one more job, and then read each job again.
+    """The final reads: they wait for all jobs to end, run the final jobs, and then read each job again.
 
-    The final job shows that the scheduler still works. The outputs are read last, because the retry of one job may
+    The final jobs show that the scheduler still works. The outputs are read last, because the retry of one job may
     damage another that has long ended. After an error, the harness calls `reads` again with a new client. It goes on
     where it stopped.
 
@@ -196,7 +206,7 @@ class _LastLook:
         self,
         jobs: Collection[str],
         retries: Mapping[str, Submission],
-        final_job: Submission | None,
+        final_jobs: Sequence[Submission],
         timeout_s: float,
         *,
         with_attempts: bool,
@@ -204,7 +214,7 @@ class _LastLook:
         self._awaited = deque(jobs)
         self._unread = deque(jobs)
         self._retries = dict(retries)
-        self._unsent_job = final_job
+        self._unsent_jobs = deque(final_jobs)
         self._timeout_s = timeout_s
         self._with_attempts = with_attempts
         self._now_s: Callable[[], float] = asyncio.get_running_loop().time
@@ -214,12 +224,13 @@ class _LastLook:
         yield from self._wait_for_jobs()
 
         # If a job is stuck, the verdict is clear, and a final job would only double the wait.
-        if self._unsent_job is not None and not self._awaited:
-            yield "submit", self._unsent_job
-            self._awaited.append(self._unsent_job["job"])
-            self._unread.append(self._unsent_job["job"])
-            self._unsent_job = None
-            self._last_progress_s = self._now_s()
+        if not self._awaited:
+            while self._unsent_jobs:
+                yield "submit", self._unsent_jobs[0]
+                job = self._unsent_jobs.popleft()["job"]
+                self._awaited.append(job)
+                self._unread.append(job)
+                self._last_progress_s = self._now_s()
             yield from self._wait_for_jobs()
 
         while self._unread:

@@ -63,6 +63,13 @@ def fault_periods(history: History) -> list[Period]:
     ]
 
 
+def first_fault_ns(history: History) -> float:
+    """Return when the first fault began, even one without a proven effect: infinity if there was none."""
+    starts = [period.from_ns for period in fault_periods(history)]
+    starts += [op.time_ns for op in history.nemesis_ops]
+    return min(starts, default=math.inf)
+
+
 def last_heal_ns(history: History) -> float:
     """Return from when on no fault was active: infinity if one was never healed."""
     if history.facts.get("still_harmed"):

@@ -5,7 +5,7 @@
     output    {"job": "j7"} -> also "records": a list in any order, or null if the job has no output
     attempts  {"job": "j7"} -> also "attempts": a list of Attempt
 
-A `submit` has "final": true if it came after all faults, when all other jobs had ended.
+A `submit` has "final": true if it came after all faults, when all jobs of the load had ended. Its job must succeed.
 A `state` has "waited_s" if its client had already waited so many seconds for the job, after the last fault.
 """
 

@@ -11,10 +11,11 @@ from crosswind.checkers.jobs.exposure import (
     Period,
     exposure_of,
     fault_periods,
+    first_fault_ns,
     is_mistimed,
     last_heal_ns,
 )
-from crosswind.checkers.jobs.records import ENDED, FAILED, STATES, SUCCEEDED, Job, jobs_of
+from crosswind.checkers.jobs.records import CANCELLED, ENDED, FAILED, STATES, SUCCEEDED, Job, jobs_of
 from crosswind.checkers.jobs.rules import violations
 from crosswind.checkers.verdict import Verdict, conclude
 from crosswind.checkers.words import count
@@ -49,6 +50,8 @@ def jobs(history: History) -> Verdict:
     if any(map(_exists, submitted)):
         unknown += _no_longer_working(submitted)
         unknown += _unaccounted(submitted)
+    if succeeded:
+        unknown += _given_up_without_fault(submitted, first_fault_ns(history))
 
     summary = f"{count(len(submitted), 'job')} ({_listed(outcomes)})"
     summary += f"; {count(record_count, 'record')} came out once each"
@@ -97,10 +100,31 @@ def _no_longer_working(submitted: Sequence[Job]) -> Iterator[str]:
     """Yield a reason if the final job did not succeed. A scheduler that gives up every job breaks no other rule."""
     for job in submitted:
         if job.is_final and job.end != SUCCEEDED:
-            yield (
+            reason = (
                 f"the system may no longer work: {job.name} was submitted after all faults,"
                 f" and did not succeed ({_outcome(job)})"
             )
+            if job.end is not None and any(other.is_meant_to_fail for other in submitted):
+                reason += "; check whether a job from `submit_failing` takes other jobs with it"
+            yield reason
+
+
+def _given_up_without_fault(submitted: Sequence[Job], faults_began_ns: float) -> Iterator[str]:
+    """Yield a reason if jobs that could have succeeded were given up before any fault.
+
+    A later job has an excuse even if it ran between two faults, since a fault's effects can outlast its heal.
+    """
+    names = [
+        job.name
+        for job in submitted
+        if not (job.is_meant_to_fail or job.is_final)
+        and any(read.done.time_ns < faults_began_ns for read in job.seen_as(FAILED, CANCELLED))
+    ]
+    if names:
+        yield (
+            f"before any fault, the system gave up {count(len(names), 'job')} that could have succeeded,"
+            f" such as {names[0]}; look for the cause in its logs"
+        )
 
 
 def _unaccounted(submitted: Sequence[Job]) -> Iterator[str]:

@@ -139,7 +139,7 @@ def test_the_final_reads_follow_jobs_that_end_in_any_order_and_read_outputs_last
             return "succeeded" if self.now_s > 3 * (OPEN_JOBS + 1 - int(job[1:])) else "running"
 
     async def run():
-        workload = Jobs()
+        workload = Jobs(without={"submit_failing"})
         workload.catch_up_s = 5
         await drive(workload, Client("running"), 200)
         client = NewestFirst()
@@ -176,3 +176,12 @@ def test_the_final_reads_retry_the_first_unanswered_submissions_of_unknown_jobs(
     assert retries == submissions[:retry_count]
     for retry in retries:
         assert operations[operations.index(("submit", retry)) + 1] == ("state", {"job": retry["job"]})
+
+
+def test_a_failing_job_runs_beside_the_final_job():
+    operations = asyncio.run(last_look(Jobs(), Client("succeeded")))
+    (_, failing_job), (_, final_job) = operations[:2]
+    assert failing_job["fails"]
+    assert "final" not in failing_job
+    assert final_job["final"]
+    assert len(final_job["records"]) > len(failing_job["records"])

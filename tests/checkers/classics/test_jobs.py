@@ -136,10 +136,20 @@ def test_a_fault_without_effect_meets_nothing():
     assert judged(submit(0), attempts(10, 50), *SUCCESS, faults=faults).valid == "vacuous"
 
 
-def test_a_job_that_was_given_up_is_a_warning():
-    verdict = judged(submit(0), state(50, "failed"), output(60, None), *OTHER_SUCCESS)
-    assert verdict.valid == "yes"
-    assert "j1" in verdict.warnings[0]
+@pytest.mark.parametrize("end", ["failed", "cancelled"])
+@pytest.mark.parametrize(("fault_ms", "expected"), [(20, "yes"), (70, "unknown"), (None, "unknown")])
+def test_a_job_that_was_given_up_is_only_a_warning_if_a_fault_came_first(end, fault_ms, expected):
+    calls = [
+        submit(0),
+        state(50, end),
+        output(60, None),
+        state(5, "running", "j9"),
+        state(90, "running", "j9"),
+    ]
+    faults = fault(1, "kill", ["w1"], fault_ms, fault_ms + 10) if fault_ms else ()
+    verdict = judged(*calls, *OTHER_SUCCESS, faults=faults)
+    assert verdict.valid == expected
+    assert "j1" in (verdict.warnings[0] if expected == "yes" else verdict.summary)
 
 
 @pytest.mark.parametrize(
