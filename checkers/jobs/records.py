@@ -74,7 +74,7 @@ class Job:
     """All that clients did with one job. Each list is in the order of invocation.
 
     submissions: with any outcome; empty if clients only asked for the job
-    output_errors: the completions of those reads of its output that did not succeed
+    output_errors: those reads of its output that did not succeed
     attempts:    what the system last told about them; None if it never did
     """
 
@@ -82,7 +82,7 @@ class Job:
     submissions: list[Call] = field(default_factory=list)
     states: list[Answered] = field(default_factory=list)
     outputs: list[Answered] = field(default_factory=list)
-    output_errors: list[Op] = field(default_factory=list)
+    output_errors: list[Call] = field(default_factory=list)
     attempts: list[Attempt] | None = None
 
     @property
@@ -134,7 +134,7 @@ def jobs_of(history: History) -> list[Job]:
         elif call.completion is not None and call.type == "ok":
             _add_read(jobs[name], Answered(call.invoke, call.completion))
         elif call.completion is not None and call.invoke.f == "output":
-            jobs[name].output_errors.append(call.completion)
+            jobs[name].output_errors.append(call)
     return list(jobs.values())
 
 

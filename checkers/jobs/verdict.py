@@ -21,6 +21,10 @@ from crosswind.checkers.verdict import Verdict, conclude
 from crosswind.checkers.words import count
 
 NAME = "jobs"
+# A stale connection or a timeout may spoil the first read of a few outputs. If it happens to this many jobs, and to
+# this share of those that met no fault, the errors probably hide outputs that were not there yet.
+MIN_UNREADABLE_JOBS = 3
+MIN_UNREADABLE_SHARE = 0.1
 
 
 def jobs(history: History) -> Verdict:
@@ -52,6 +56,7 @@ def jobs(history: History) -> Verdict:
         unknown += _unaccounted(submitted)
     if succeeded:
         unknown += _given_up_without_fault(submitted, first_fault_ns(history))
+        unknown += _unreadable_after_success(succeeded, faults)
 
     summary = f"{count(len(submitted), 'job')} ({_listed(outcomes)})"
     summary += f"; {count(record_count, 'record')} came out once each"
@@ -127,6 +132,37 @@ def _given_up_without_fault(submitted: Sequence[Job], faults_began_ns: float) ->
         )
 
 
+def _unreadable_after_success(succeeded: Sequence[Job], faults: Sequence[Period]) -> Iterator[str]:
+    """Yield a reason if errors often hide whether a job's output is there when the job has just succeeded."""
+    undisturbed = [job for job in succeeded if _was_read_without_fault(job, faults)]
+    errors = [error for job in undisturbed if (error := _error_before_first_output(job))]
+    if len(errors) >= max(MIN_UNREADABLE_JOBS, MIN_UNREADABLE_SHARE * len(undisturbed)):
+        yield (
+            f"{len(errors)} of {count(len(undisturbed), 'job')} that met no fault had succeeded before their output"
+            f" could be read, such as in #{errors[0].index} ({errors[0].error}); if an output is missing,"
+            " `output` must return None"
+        )
+
+
+def _was_read_without_fault(job: Job, faults: Sequence[Period]) -> bool:
+    """Return whether no fault was active from a job's submission until a client had read its output."""
+    if not job.shown_outputs:
+        return False
+    submitted_ns = job.submissions[0].invoke.time_ns
+    read_ns = min(read.done.time_ns for read in job.shown_outputs)
+    return not any(fault.from_ns <= read_ns and submitted_ns <= fault.until_ns for fault in faults)
+
+
+def _error_before_first_output(job: Job) -> Op | None:
+    """Return the error of a read that began after a job's success, and ended before its output was first seen."""
+    succeeded_ns = min(read.done.time_ns for read in job.seen_as(SUCCEEDED))
+    read_ns = min(read.done.time_ns for read in job.shown_outputs)
+    for call in job.output_errors:
+        if call.completion and succeeded_ns < call.invoke.time_ns and call.completion.time_ns < read_ns:
+            return call.completion
+    return None
+
+
 def _unaccounted(submitted: Sequence[Job]) -> Iterator[str]:
     """Yield a reason for each way in which clients did not look closely enough at some jobs."""
     jobs_by_gap: dict[str, list[str]] = {}
@@ -197,7 +233,7 @@ def _warnings(submitted: Sequence[Job], exposure: Exposure, faults: Sequence[Per
 def _unexplained_output_errors(job: Job, faults: Sequence[Period]) -> Iterator[Op]:
     """Yield the errors of reads of an output, if no fault was active since a client last saw the job as succeeded."""
     successes_ns = [read.done.time_ns for read in job.seen_as(SUCCEEDED)]
-    for error in job.output_errors:
+    for error in (call.completion for call in job.output_errors if call.completion):
         seen_ns = max((time_ns for time_ns in successes_ns if time_ns < error.time_ns), default=None)
         if seen_ns is None:
             continue

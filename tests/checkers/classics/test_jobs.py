@@ -260,3 +260,30 @@ def test_an_error_in_place_of_an_output_is_named_unless_a_fault_explains_it(heal
     calls = [submit(0), state(45, "running"), *SUCCESS, did("output", {"job": "j1"}, 200, type="info")]
     verdict = judged(*calls, faults=fault(1, "kill", ["w1"], 40, heal_ms))
     assert any("could not be judged" in warning for warning in verdict.warnings) == warns
+
+
+@pytest.mark.parametrize(
+    ("job_count", "error_count", "error_ms", "has_fault", "expected"),
+    [
+        (10, 3, 105, False, "unknown"),
+        (10, 2, 105, False, "yes"),
+        (40, 3, 105, False, "yes"),
+        (10, 3, 105, True, "yes"),
+        (10, 3, 95, False, "yes"),  # The jobs were still running.
+        (10, 3, 120, False, "yes"),  # The outputs had been read.
+    ],
+)
+def test_errors_must_not_hide_the_outputs_of_many_jobs_that_have_just_succeeded(
+    job_count, error_count, error_ms, has_fault, expected
+):
+    names = [f"j{number}" for number in range(job_count)]
+    calls = [did("output", {"job": job}, error_ms, type="info") for job in names[:error_count]]
+    for job in names:
+        calls += [
+            submit(0, job),
+            state(45, "running", job),
+            state(100, "succeeded", job),
+            output(110, [1, 2], job),
+        ]
+    faults = fault(1, "kill", ["w1"], 40, 60) if has_fault else ()
+    assert judged(*calls, faults=faults).valid == expected
