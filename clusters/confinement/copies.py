@@ -16,7 +16,7 @@ import struct
 from pathlib import Path
 
 from crosswind.clusters.confinement.enter import libc
-from crosswind.clusters.confinement.folders import Folders, below, entries, is_within, real, walk
+from crosswind.clusters.confinement.folders import DEVICES, Folders, below, entries, is_within, real, walk
 from crosswind.clusters.confinement.view import View
 
 # From <linux/landlock.h>. _RIGHTS is {ABI version: the rights to write, remove and create}. Only some apply to a file.
@@ -155,7 +155,8 @@ def ruleset(folders: Folders) -> int:
             queue += [Path(entry) for entry in entries(path) if not entry.is_symlink()]
             continue
         with contextlib.suppress(OSError):  # it is gone
-            allowed_rights = rights if path.is_dir() else rights & _FILE_RIGHTS
+            may_change_entries = path.is_dir() and (path != DEVICES or path in folders.may_write)
+            allowed_rights = rights if may_change_entries else rights & _FILE_RIGHTS
             path_fd = os.open(path, os.O_PATH)
             libc(
                 "syscall",

@@ -13,6 +13,9 @@ from crosswind.clusters.machine import scratch
 
 _OF_THE_KERNEL = [Path(path) for path in ("/dev", "/proc", "/sys", "/run")]
 MOST_SEARCHED = 10_000
+# Programs may write to the devices here, but not remove or replace them. Rails, for example, removes its pid file when
+# it ends, and with `--pid /dev/null` it would take that device from the whole machine.
+DEVICES = Path("/dev")
 
 
 class Folders:

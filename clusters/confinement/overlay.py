@@ -15,6 +15,7 @@ from crosswind.clusters.confinement.calls import AT_FDCWD
 from crosswind.clusters.confinement.connections import OF_THE_MACHINE
 from crosswind.clusters.confinement.enter import libc
 from crosswind.clusters.confinement.folders import (
+    DEVICES,
     MOST_SEARCHED,
     Folders,
     below,
@@ -62,6 +63,8 @@ def build(folders: Folders, tree: Path) -> list[int]:
 
     # Prepare {path: a detached mount} for all that stays writable: real folders and sockets, and the overlays.
     mounts = {path: _clone_mount(path) for path in (*folders.temporary, *folders.may_write)}
+    if DEVICES in mounts and DEVICES not in folders.may_write:
+        _freeze_entries(mounts[DEVICES])
     kept_sockets = _sockets(folders)
     for path in kept_sockets:
         with contextlib.suppress(OSError):
@@ -292,6 +295,11 @@ def _bind_read_only(path: Path, target: Path) -> None:
 
 def _make_read_only(path: Path) -> None:
     libc("syscall", _MOUNT_SETATTR, AT_FDCWD, bytes(path), _RECURSIVE, _MAKE_READ_ONLY, len(_MAKE_READ_ONLY))
+
+
+def _freeze_entries(mount: int) -> None:
+    """Make a detached mount read-only, but not the mounts below it. Its devices can still be written."""
+    libc("syscall", _MOUNT_SETATTR, mount, b"", _EMPTY_PATH, _MAKE_READ_ONLY, len(_MAKE_READ_ONLY))
 
 
 def _clone_read_only(path: Path) -> int:

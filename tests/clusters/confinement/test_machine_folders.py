@@ -51,6 +51,18 @@ def test_writes_outside_the_project_go_to_the_view(machine, tmp_path):
     assert output.split() == ["{}", "real", "new", "1"]
 
 
+@pytest.mark.parametrize("machine", MACHINES)
+def test_a_program_writes_to_a_device_but_cannot_remove_it(machine, tmp_path):
+    """`rails server --pid /dev/null` removes that path when it ends. This test has a /dev of its own."""
+    own_devices = """mkdir devices; mount -t tmpfs -o mode=755 none devices; mkdir devices/shm
+        cp -a /dev/null /dev/urandom devices; mount --move devices /dev; mount -t tmpfs none /dev/shm\n---\n"""
+    script = "echo 1 > /dev/null; echo shared > /dev/shm/note; rm -f /dev/null || true"
+    afterwards = "; test -c /dev/null; cat /dev/shm/note"
+    output = on_own_machine(own_devices + confined(script, MACHINES[machine]) + afterwards, tmp_path)
+    assert "cannot remove '/dev/null'" in output
+    assert "shared" in output
+
+
 def test_an_ordinary_user_writes_its_own_folders_among_those_of_another(tmp_path):
     owners = "chown 4242:4242 /srv /srv/cache /srv/log /srv/volume\n---\n"
     script = f"{WRITE}; if touch cache/other 2>/dev/null; then exit 1; fi"
