@@ -148,8 +148,11 @@ class Command:
         disk = self._disk
         launcher = self._launcher
         arguments = list(map(str, command))
-        # A crash at the end of the scenario has no crash point, so there is nothing to arm for it.
-        crash = self._crash if self._recording and self._crash and self._crash.points else None
+        # `crash` is the crash that may strike during this command. A crash without crash points strikes at the end of
+        # the scenario instead.
+        crash = None
+        if self._recording and self._crash and self._crash.points:
+            crash = self._crash
         env = dict(inherited_environment()) | {name: str(value) for name, value in self._start.env.items()}
         if self._recording:
             # `record` returns the calls since its last use, and starts a new list. This discards the test's own calls.
@@ -167,7 +170,8 @@ class Command:
                 self._strike(crash)
             # If the crash point did not come, the program has ended or used up its time, so it gets no second timeout.
             has_waited_in_vain = crash and not crash.hit
-            if launcher.wait(0 if has_waited_in_vain else self._timeout_s) is None:
+            timeout_s = 0 if has_waited_in_vain else self._timeout_s
+            if launcher.wait(timeout_s) is None:
                 raise subprocess.TimeoutExpired(arguments, self._timeout_s)
         finally:
             code = launcher.end()

@@ -213,8 +213,9 @@ class DiskExplorer:
 
         confirmation = confirm(failed, partial(watched, repeat), "on a fresh disk", self.result)
         if confirmation.trial.outcome is Outcome.FAIL:
-            # `overtakers` are the later writes. The last one is left out, since the state with it is known to fail.
-            # The bisection's result is not needed: `fails_up_to` keeps the last failing trial, which is the shortest.
+            # `overtakers` are the writes that reached the disk ahead of an earlier write. The state with all of them is
+            # known to fail, so the bisection leaves out the last. Its result is not needed, because `fails_up_to`
+            # stores each failing trial in `failed`, and the last of those has the fewest writes.
             bisect.bisect_left(crash.overtakers[:-1], True, key=fails_up_to)
         return failed
 
@@ -274,12 +275,14 @@ class DiskExplorer:
                 self.result.account.leave_out(BLIND_SPOTS, self.hide(str(path)).replace(key, "KEY"), _OUTSIDE)
 
         check = partial(self.scenario.check, app, key, finished)
+        if not (states and crash and crash.lost_power):
+            check()
+            return
+
         # After a power failure, one run of a command can be checked in many crash states. For that, its unsynced writes
         # must be the same as when the states were listed, and the check must be repeatable. Otherwise each state needs
         # its own run.
-        if not (states and crash and crash.lost_power):
-            check()
-        elif isinstance(app, Command) and states.fits(crash) and not self._checks_once and app.can_return():
+        if isinstance(app, Command) and states.fits(crash) and not self._checks_once and app.can_return():
             self._check_states(app, crash, trial, states, check)
         else:
             check()
@@ -303,8 +306,9 @@ class DiskExplorer:
                 check()
             except FAILURES:
                 trial.logs = self._logs(app)
-                # Test the check itself: if it now also fails in a state that it has passed, it cannot be run twice.
-                # Then this failure means nothing, and each remaining state gets a run of its own.
+                # The check may have failed only because it ran before. To find out, run it again in the first state,
+                # which it has passed. If it fails there too, this failure means nothing. Each remaining state then gets
+                # a run of the scenario of its own.
                 app.return_to(replace(crash, state=passed_state))
                 self._checks_once = not _passes(check)
                 if self._checks_once:

@@ -75,7 +75,8 @@ def _members(holder: object) -> list[object] | None:
             return None
         return [value for name, value in vars(holder).items() if not name.startswith("__")]
     if isinstance(holder, _CONTAINERS) or not _is_library(type(holder).__module__):
-        # Python makes `__dict__` when it is first asked for, which would later look like a change. So ask for it now.
+        # Python creates an object's `__dict__` only on first access. If that happened after the snapshot, the object
+        # would seem to have changed. So access it now.
         getattr(holder, "__dict__", None)
         return gc.get_referents(holder)
     return None

@@ -67,8 +67,9 @@ class Crash:
             states = [State(*raw_state) for raw_state in raw_states]
             # A seed must draw the same state in every release, and early releases had no states with zeroed blocks.
             # With `displace=False`, the disk adds such states to its sample and drops no other state for them.
-            # The filter then removes the added states, which leaves the list that the early releases drew from.
-            self.state = Random(self.torn).choice([state for state in states if not state.zeros])
+            # Removing them here therefore leaves the list that the early releases drew from.
+            original_states = [state for state in states if not state.zeros]
+            self.state = Random(self.torn).choice(original_states)
         if self.keeps_names:
             # All changes to the journal, which holds the files' names, have reached the disk.
             self.state = self.state._replace(journal=sys.maxsize)

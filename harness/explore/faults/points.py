@@ -98,7 +98,8 @@ class Selection:
         self._on_disk = on_disk
         self._sides: Mapping[str, tuple[str, ...]] = AT_DISK if on_disk else AT_SIDES
 
-        # A fault that the user has named must fit some exchange. Those that only "all" stands for need not.
+        # The names are kept as given, because a fault that fits no exchange is a gap only if the user has named it.
+        # A fault that is merely included in "all" is then no gap.
         self._named_faults = fault_names(faults)
         expanded_faults: list[str] = []
         for name in self._named_faults:
@@ -166,18 +167,22 @@ class Selection:
         assumed:   gets the faults that are assumed to repeat others
         """
         draft = _Draft(account, immortal, _after_work(runs))
-        # Faults at handshakes alone must not make a pass. So runs without any work get no faults at all.
+        # If the runs had only routine exchanges, such as handshakes, no fault is planned. Otherwise the search could
+        # pass although it has tested none of the application's work.
         has_work = any(not message.routine for run in (first_run, *runs) for message in run)
         if has_work:
             for series in _series(runs, first_run, self._repeats, polls):
                 self._plan_series(series, draft, is_endless=series.name in polls)
         self._keep_repeats(draft.repeats, immortal, assumed)
 
-        # A trial that the user has named is made even if the runs above lack its exchange.
-        if self._single and (has_work or not self._on_disk):
+        # A trial that the user has named is made even if the runs above lack its exchange. The exception is a program
+        # that made no disk call at all. For that, the loop below reports the missing calls, with the remedy.
+        made_no_disk_call = self._on_disk and not has_work
+        if self._single and not made_no_disk_call:
             account.add(PAIRS if self._single.then else FAULTS, self._single)
             return [self._single]
-        # A fault that fits no exchange is a gap if the user has named it. Without any work, every fault is.
+
+        # A fault that fits no exchange is a gap if the user has named it. If the runs did no work, all faults are gaps.
         for fault in self._faults:
             if fault not in draft.fitting_faults and (fault in self._named_faults or not has_work):
                 account.leave_out(BLIND_SPOTS, fault, self._why_unfit(fault, has_work))
@@ -196,10 +201,12 @@ class Selection:
             regular = series.regular and nth == 1
             # `distinct` says what `nth` counts. False counts every occurrence, True skips repeated polls, and "changed"
             # counts only the polls that got a new answer. For the first two occurrences, True is replaced by False.
-            distinct = series.distinct if nth > 2 or series.distinct == "changed" else False
+            distinct = series.distinct
+            if nth <= 2 and distinct != "changed":
+                distinct = False
             for moment in _moments(fault, series.messages[nth - 1]):
                 point = Point(fault, source, target, moment, nth, regular, series.first_run, distinct)
-                if point != self._single:  # `plan` enters that one itself
+                if point != self._single:  # `plan` itself adds the user's single trial to the account.
                     self._plan_point(point, series, draft)
 
         location = f"{source} -> {target}: {label}"
@@ -210,7 +217,7 @@ class Selection:
                 case = f"{fault} {location}, its repeats"
                 draft.account.leave_out(FAULTS, case, SAME_POLL, Effect.NONE, series.repeats)
                 draft.repeats += series.skipped_by(fault, is_endless=is_endless)
-        # If the occurrences differ and their number varies, a fault may have hit another one than was meant.
+        # If the occurrences differ and their number varies, a fault may have hit a different occurrence than intended.
         is_tried = any(draft.trial_counts[fault, label, series.name, series.first_run] for fault in faults)
         if series.shifts and is_tried and not series.routine:
             draft.account.leave_out(BLIND_SPOTS, location, _SHIFTS)
@@ -231,7 +238,8 @@ class Selection:
             # right after work is an exception, since the caller may have changed a file since its last exchange.
             is_crash_after_work = fault == "crash" and (series.name, point.nth) in draft.replies_after_work
             is_exception = is_crash_after_work and draft.trial_counts[key] < self._repeats
-            if reason := _why_routine(point, message, is_again=bool(statements) and not is_exception):
+            is_again = bool(statements) and not is_exception
+            if reason := _why_routine(point, message, is_again=is_again):
                 draft.account.leave_out(FAULTS, point, reason, Effect.NONE)
                 has_new_text = statements and message.statement not in statements
                 rank = NEW_TEXT if has_new_text else series.rank(point.nth)
@@ -261,8 +269,9 @@ class Selection:
         recoveries: {a first fault whose trial passed: messages of the recovery from it}. Each message comes with its
             occurrence number, counted from the fault
         """
-        # The `key` of a second fault is its fault, link and label. `overall_counts` counts all pairs with each key, and
-        # gives a pair its rank. `counts_after_first` counts only those with one first fault, and `repeats` limits it.
+        # Second faults with the same `key` (fault, link and label) count as alike, and two counters track them.
+        # `overall_counts` counts them over all pairs. That count is a pair's rank, so that new keys are tried first.
+        # `counts_after_first` counts them after the current first fault only. The option `repeats` limits that count.
         ranks = {}
         overall_counts = Counter[tuple[str, str, str]]()
         for first, messages in recoveries.items():
@@ -550,7 +559,8 @@ def _series(
             )
         else:
             # The number of these exchanges depends on timing, so it means nothing if the first run has more of them.
-            # The first run then counts as one more ordinary run. `pop` keeps the name out of the last loop below.
+            # If all other runs have the name, the first run therefore counts as one more ordinary run. Its messages are
+            # removed from `first_run_by_name`, so that the last loop below makes no separate series of them.
             in_first_run = first_run_by_name.pop(name, []) if is_in_every_run else []
             yield _varying_series(name, occurrences, in_first_run, routine=routine, regular=regular)
         yield from _new_answers(name, new_answers, routine=routine, of_polls=not has_fixed_count)
@@ -710,7 +720,7 @@ def name_of(message: Message) -> Name:
 def unnamed_links(messages: Sequence[Message]) -> dict[Pair, str]:
     """Return a sentence for each link with traffic that no parser could name."""
     unnamed_messages = [message for message in messages if message.protocol in _UNNAMED]
-    # The last message of a link gives its sentence, so those that explain a problem come last.
+    # Each link keeps the sentence of its last message. So the messages that explain a problem are sorted last.
     unnamed_messages.sort(key=lambda message: bool(message.problem))
     return {(message.source, message.target): _why_unnamed(message) for message in unnamed_messages}
 

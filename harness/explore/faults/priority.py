@@ -70,7 +70,8 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
 
 def likeliest(points: Sequence[Point], seen: Sequence[Message], timers: Collection[Name]) -> set[Point]:
     """Return the likeliest fault at each exchange."""
-    # A reply is numbered among those with its outcome, so its number need not be that of its request.
+    # If there are faults at the replies to a request, the faults at the request itself are skipped. They are matched
+    # without their numbers: a reply is numbered among the replies with its outcome, so the numbers may differ.
     requests_with_reply_fault = {
         (point.link, point.request) for point in points if point.message[0] == "reply"
     }
@@ -105,7 +106,9 @@ def in_rounds(
 
     def order(entry: tuple[int, Point]) -> tuple[int, float]:
         round_number, _ = entry
-        return round_number, draws.random() if draws and round_number != Round.FIRST else 0
+        if draws and round_number != Round.FIRST:
+            return round_number, draws.random()
+        return round_number, 0  # The sort is stable, so these points keep their order.
 
     return sorted(rounds, key=order)
 
@@ -171,8 +174,8 @@ def _kinds(seen: Sequence[Message], timers: Collection[Name]) -> dict[Name, _Kin
         elif message.routine:
             kind = _Kind.IDLE
         elif name in timers:
-            # A timer's script may write, since one that only polls looks the same as one that takes a job. So it ranks
-            # between the writes and the idle exchanges.
+            # This exchange of a timer may have written: a script that only polls looks the same as a script that takes
+            # a job. So it ranks between the writes and the idle exchanges.
             kind = _Kind.READ
         kinds[name] = min(kind, kinds.get(name, kind))
     return kinds

@@ -88,30 +88,35 @@ class FaultSource:
         self._options = options
         self._costs = costs
         self._exchanges: Exchanges | None = None
-        # The waiting trials are kept in queues, called lines: {(round, fault, link): (position, point) for each trial}.
-        # The trials of one line cost the same, so a slow line can be postponed as a whole. Positions are counted across
-        # all lines.
-        self._lines: dict[tuple[int, str, str], deque[tuple[int, Point]]] = defaultdict(deque)
-        self._line_positions = itertools.count()
+
+        # The waiting trials are kept in queues: {(round, fault, link): (position, point) for each trial}. The trials of
+        # one queue take equally long, so a slow queue can be postponed as a whole. Positions are counted across all
+        # queues.
+        self._queues: dict[tuple[int, str, str], deque[tuple[int, Point]]] = defaultdict(deque)
+        self._queue_positions = itertools.count()
         # The index of each point in the plan. The result keeps this order, whichever trial has ended first.
         self._plan_indices: dict[Point | None, int] = {}
         self._first_round: set[Point] = set()
         self._running_count = 0
         self._has_planned_all = False
-        # Waiting for an exchange of a later run takes long, so no second trial waits for one that stayed away.
+        # Some exchanges occur only after several runs of the scenario, so a trial must wait long for them. This set
+        # holds the exchanges for which a trial has waited in vain. Further trials at them are skipped as "not hit".
         self._absent_exchanges: set[str] = set()
-        # For second faults: the run of each fault that has passed, and the time that pairs have taken.
+
+        # {a single fault whose trial passed: the messages of its run}. Pairs of faults are planned from these runs.
         self._passed_runs: dict[Point, list[Message]] = {}
-        self._pairs_s = 0.0
+        self._pairs_s = 0.0  # The time that pairs of faults have taken so far.
+
+        # The last round repeats the likeliest fault at each exchange on fresh programs, and compares the reactions.
         self._last_round = LastRound(result, progress, options)
         # {the likeliest fault at an exchange: its round}
         self._likeliest: dict[Point, int] = {}
-        # {a fault of `_likeliest`: the trial's outcome and the caller's next request}, if it ran after other faults
+        # {a likeliest fault that ran after other faults: (the trial's outcome, the caller's next request)}
         self._reactions: dict[Point, tuple[Outcome, str]] = {}
 
     @property
     def is_done(self) -> bool:
-        return self._has_planned_all and not (self._lines or self._running_count or self._last_round)
+        return self._has_planned_all and not (self._queues or self._running_count or self._last_round)
 
     @property
     def first_round_left(self) -> int:
@@ -120,8 +125,8 @@ class FaultSource:
     def due(self) -> int | None:
         if not self._exchanges:
             return Round.FIRST
-        if self._lines:
-            round_number, _ = min(map(self._rank, self._lines))
+        if self._queues:
+            round_number, _ = min(map(self._rank, self._queues))
             return round_number
         if self._has_planned_all:
             return self._last_round.due()
@@ -129,32 +134,32 @@ class FaultSource:
             return None
         return Round.LAST if self._passed_runs else Round.WRITES
 
-    def _rank(self, line: tuple[int, str, str]) -> tuple[int, int]:
-        """Return the round of a line's next point, which is later if that fault is slow, and the point's position."""
-        round_number, _, _ = line
-        position, point = self._lines[line][0]
+    def _rank(self, queue_key: tuple[int, str, str]) -> tuple[int, int]:
+        """Return the round and the position of a queue's next point. A slow fault is moved to a later round."""
+        round_number, _, _ = queue_key
+        position, point = self._queues[queue_key][0]
         if round_number not in (Round.FIRST, Round.LAST):
             round_number = min(round_number + self._costs.delay(point), Round.LAST - 1)
         return round_number, position
 
     def next(self) -> Plan | None:
         """Return the next trial. Return None if this call has only planned trials, or has left one out."""
-        if self._has_planned_all and not self._lines:
+        if self._has_planned_all and not self._queues:
             plan = self._last_round.take()
             if plan:
                 self._running_count += 1
             return plan
-        if not self._lines:
+        if not self._queues:
             self._plan()
             self._fill_last_round()
             return None
 
-        line = min(self._lines, key=self._rank)
-        _, point = self._lines[line].popleft()
-        if not self._lines[line]:
-            del self._lines[line]
-        # Pairs of faults have a time budget. This test cannot drop a single fault: `_pairs_s` stays 0 until the pairs
-        # are planned, and from then on the lines hold only pairs.
+        queue_key = min(self._queues, key=self._rank)
+        _, point = self._queues[queue_key].popleft()
+        if not self._queues[queue_key]:
+            del self._queues[queue_key]
+        # Pairs of faults have a time budget. This condition never drops a single fault, because `_pairs_s` stays 0
+        # until the pairs are planned, and from then on the queues hold only pairs.
         if self._pairs_s >= self._options.pairs_s:
             self._result.account.leave_out(PAIRS, point, budget_used_up(self._options.pairs_s))
             return None
@@ -197,8 +202,8 @@ class FaultSource:
                 self._result.account.leave_out(FAULTS, point, IN_ANOTHER_SHARD, Effect.NONE)
         self._add(list(in_shard), ((number, point) for number, point in rounds if point in in_shard))
 
-        # Remember the likeliest faults, which the last round repeats on fresh programs. Those of the first run have
-        # fresh programs anyway.
+        # Remember the likeliest faults, which the last round repeats on fresh programs. A fault in a cluster's first
+        # run needs no such repeat, because it always meets fresh programs.
         round_by_point = {point: number for number, point in rounds}
         for point in likeliest(points, messages, timers):
             if not point.first_run:
@@ -229,7 +234,7 @@ class FaultSource:
         self._plan_indices |= {point: index for index, point in enumerate(planned, len(self._plan_indices))}
         self._progress.total += len(planned)
         for round_number, point in in_order:
-            self._lines[round_number, point.fault, point.link].append((next(self._line_positions), point))
+            self._queues[round_number, point.fault, point.link].append((next(self._queue_positions), point))
             if round_number == Round.FIRST:
                 self._first_round.add(point)
 
@@ -326,8 +331,8 @@ class FaultSource:
         outcome = last_attempt.trial.outcome
         assert point
         # An attempt has an `assumption` if its runner has skipped or shortened the trial. The text says why.
-        # Both kinds of repeat get `regular=False`, which means that a run need not cause the fault's exchange.
-        # A repeat whose fault does not hit then does not count as an unexpected miss.
+        # The repeats here and below get `regular=False`. That means that a run need not cause the fault's exchange, so
+        # a repeat whose fault does not hit is not reported as an unexpected miss.
         if last_attempt.assumption and outcome in (Outcome.OK, Outcome.WAITED):
             full_trial = Plan(
                 replace(point, regular=False), runner=plan.runner, assumption=last_attempt.assumption

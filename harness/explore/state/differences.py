@@ -138,7 +138,7 @@ def differences(got: View, wanted: View) -> list[Difference]:
     """Return the differences between `got` and `wanted`. Pair each unexpected row with the most similar missing row."""
     if got is wanted:
         return []
-    # A view counts how often it has each row change. Subtracting one keeps only what the other has less often.
+    # A view is a Counter of row changes. So `wanted - got` holds the changes that `wanted` has more often than `got`.
     missing = wanted - got
     surplus = got - wanted
     # Only changes with the same table and key can be paired. All new rows of a table have the key "".
@@ -230,8 +230,11 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
         elif not is_update or without_tokens(path) in first:
             texts.append(text)
 
-    more = f", and {len(texts) - _MAX_SHOWN_VALUES} more" if len(texts) > _MAX_SHOWN_VALUES else ""
-    return f"{'update' if is_update else fact.kind} {', '.join(texts[:_MAX_SHOWN_VALUES])}{more}"
+    kind = "update" if is_update else fact.kind
+    line = f"{kind} {', '.join(texts[:_MAX_SHOWN_VALUES])}"
+    if len(texts) > _MAX_SHOWN_VALUES:
+        line += f", and {len(texts) - _MAX_SHOWN_VALUES} more"
+    return line
 
 
 def _masked_excerpt(fact: Fact, path: str, text: str, other: str) -> str:
@@ -267,10 +270,11 @@ def _redacted(table: str, path: str, leaf: Leaf) -> str:
         return HIDDEN if is_secret_table(table) else shorten(without_tokens(leaf, HIDDEN))
     # A time is never a secret.
     if not TIME.fullmatch(leaf):
-        # Secrets are recognised by the name of their column. In Redis, a path begins with the key's type. There, the
-        # name of the key stands in for the column of a string, and the name of the field for that of a hash.
+        # Secrets are recognised by the name of their column. Redis has no columns, and a path begins with the key's
+        # type instead. So for a string, use the name of the key. For a hash, use the name of the field.
         if ":" in table:
-            path = table.partition(":")[2] if path == "string" else path.removeprefix("hash.")
+            key_name = table.partition(":")[2]
+            path = key_name if path == "string" else path.removeprefix("hash.")
         if is_secret_field(path, leaf, table):
             return HIDDEN
         leaf = _hide_tokens(_PASSWORD_HASH.sub(HIDDEN, hide(leaf[:_MAX_REDACTED_LENGTH])))

@@ -49,21 +49,18 @@ class Exchanges:
 
             if exchange.mail:
                 self._add_mail(f"{target}:mails", exchange.mail)
-            # The calls that an unread store makes by itself are no use of it by the application.
-            elif exchange.side == "request" and not exchange.routine and source not in self._unread:
-                if source == CLIENT:
-                    self._last_client_request = exchange.label
-                if target in self._unread:
-                    when = (
-                        f"at {self._last_client_request}"
-                        if self._last_client_request
-                        else "in the background"
-                    )
-                    self._remarks.gap(f"{self._unread[target]}; {source} calls it {when}")
-                elif (
-                    target in self._unknown and source not in (CLIENT, target) and exchange.protocol != "smtp"
-                ):
-                    self._remarks.gap(f"{source} calls {target}. {self._unknown[target]}")
+                continue
+            # Only the application's own requests matter, and not those that an unread store sends by itself.
+            if exchange.side != "request" or exchange.routine or source in self._unread:
+                continue
+
+            if source == CLIENT:
+                self._last_client_request = exchange.label
+            if target in self._unread:
+                when = f"at {self._last_client_request}" if self._last_client_request else "in the background"
+                self._remarks.gap(f"{self._unread[target]}; {source} calls it {when}")
+            elif target in self._unknown and source not in (CLIENT, target) and exchange.protocol != "smtp":
+                self._remarks.gap(f"{source} calls {target}. {self._unknown[target]}")
         return dict(self._mails)
 
     def _add_mail(self, table: str, text: str) -> None:

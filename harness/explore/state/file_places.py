@@ -103,7 +103,8 @@ class InContainers:
 
         A tree is a file system that the keeper tracks: "node:" for a container's own, and "node:/path" for a volume.
         """
-        # The stores come first. Their volumes are then already known, and so are not opened for any other container.
+        # Only new volumes are opened, and never those of a store. The stores come first, so that a store's volume is
+        # no longer new if another container mounts it too.
         for node in sorted(self._cluster.nodes, key=self._cluster.is_store, reverse=True):
             start_count = self._cluster.starts.get(node, 0)
             if self._starts.get(node) == start_count:

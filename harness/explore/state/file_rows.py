@@ -196,7 +196,7 @@ class Tables:
             lowest, highest = next_key
             new_keys = [change.new[key[0]] for change in changes if change.new and not change.old]
             if new_keys:
-                # The first inserts decide, for good, whether SQLite generates this table's keys.
+                # Only the first inserts decide whether SQLite generates this table's keys. Later ones change nothing.
                 self._has_generated_keys.setdefault(table, lowest <= min(new_keys) <= highest)
                 if self._has_generated_keys[table]:
                     generated_keys = {new_key for new_key in new_keys if new_key >= lowest}

@@ -175,7 +175,8 @@ class Files:
 
     def changes(self, delta: Delta) -> Iterator[Change]:
         """Yield the changes of rows in a delta, without those of files that are not judged."""
-        # A changed file has two entries, its old and its new version. A single one cannot be compared with anything.
+        # A changed file has two entries in a delta: its old version and its new version. So a delta with only one
+        # entry has nothing to compare.
         if len(delta) == 1:
             return
         old_versions: dict[_File, Version | None] = {}
@@ -197,7 +198,8 @@ class Files:
                 ancestor in command_paths for ancestor in (Path(path), *Path(path).parents)
             )
             is_database = any(version and version.kind == "sqlite" for version in (old, new))
-            # A file of the test's own commands, such as a cookie jar, is not the application's work. A database is.
+            # A file that the test's own commands write, such as a cookie jar, is not the application's work. But a
+            # database is judged in any case.
             if is_written_by_commands and not is_database:
                 table, _ = self._row_of(file)
                 self._remarks.note(f"what the commands write to `{table}` is reset, but not judged")
@@ -284,10 +286,15 @@ class Files:
             self._remarks.note(f"the stack traces in `{self._row_of(file)[0]}` are not judged")
         changes = list(file_rows.of_file(*self._row_of(file), before, judged))
         changes = file_rows.with_mode(changes, old, new)
-        # A change of only the mode or owner needs a row of its own. But a timer that rewrites the muted parts of its
-        # file may replace the file, and so give it a new mode. That is noise too.
-        is_rewritten_noise = muted_parts and (old and old.digest) != (new and new.digest)
-        if not (is_rewritten_noise or has_traces or any(change.new for change in changes)):
+
+        # If the content gives no new row that could show a new mode or owner, that change needs a row of its own.
+        # The exception is a file in which only noise was written, such as muted parts or stack traces. Its writer may
+        # have replaced the file, and so have given it a new mode. That is noise too.
+        has_new_row = any(change.new for change in changes)
+        old_digest = old.digest if old else None
+        new_digest = new.digest if new else None
+        is_rewritten_noise = muted_parts and old_digest != new_digest
+        if not (has_new_row or is_rewritten_noise or has_traces):
             changes += file_rows.of_access(*self._row_of(file), old, new)
 
         # A file that `ignore` names is muted when it first changes, so that it is not reset either.

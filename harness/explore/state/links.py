@@ -98,7 +98,8 @@ class Links:
             constant_values = set.intersection(*values_by_run)
             if values_by_run[0] == constant_values:
                 continue
-            # A table fits if, in each run, the varying values are ids of its new rows, and the families are the same.
+            # The column may refer to a table if, in each run, its varying values are ids of that table's new rows, and
+            # the families are the same as in the first run.
             candidate_tables = self._targets.get(column, list(first_graph.rows))
             self._targets[column] = {
                 table
@@ -158,10 +159,9 @@ class Links:
                 )
 
         for one, other in copies:
-            shares_fewer_values = actual.shared_value_count(one, other) < expected.shared_value_count(
-                one, other
-            )
-            if actual.rows_by_value[one] and shares_fewer_values:
+            actual_shared = actual.shared_value_count(one, other)
+            expected_shared = expected.shared_value_count(one, other)
+            if actual.rows_by_value[one] and actual_shared < expected_shared:
                 row = actual.first_row(one)
                 expected_row = expected.first_row(one)
                 location = f"`{other.table}.{other.path}`"

@@ -235,10 +235,11 @@ class Masks:
             is_now = -_DAY_S < (_seconds(new_time) or 0) - time.time() < _CLOCK_SLACK_S
             is_computed = is_same and not is_now
             self._is_computed[column] = is_computed and self._is_computed.get(column, True)
-            # The first runs may show no renewal only because the old time is still the current second. So a column is
-            # unsteady only if a run without the renewal follows a run with it. The list is then not sorted, because a
-            # False follows a True.
-            if is_updated_by_run != sorted(is_updated_by_run):
+
+            # A column is unsteady if only some runs renew its time. But the first runs may show no renewal merely
+            # because the old time is still the current second. So only the runs after the first renewal count.
+            first_renewal = is_updated_by_run.index(True)
+            if not all(is_updated_by_run[first_renewal:]):
                 self._unsteady.add(column)
 
     def view(self, state: State) -> View:
@@ -281,8 +282,8 @@ class Masks:
             # A new row's key is left out, since it may be an id that differs in each run.
             return Fact(table, "insert", "", self._masked(table, "", new), change, masks=self)
 
-        # An update's renewed times are kept apart from its other values. A computed one keeps its text, and one from
-        # the clock becomes "<time>". One that only some runs renew is left out.
+        # An update's renewed times are kept apart from its other values. A computed time keeps its text, and a time
+        # from the clock becomes "<time>". A time that only some runs renew is left out.
         changed_values = {
             path: leaf for path, leaf in new.items() if not self._is_renewed(old.get(path), leaf)
         }
@@ -302,10 +303,9 @@ class Masks:
         after = TIME.fullmatch(new or "")
         if not (before and after) or (_seconds(after) or 0) < (_seconds(before) or 0):
             return False
-        return not self._is_ancient(_seconds(after) or 0) and self._mask_time(after) in (
-            "<time>",
-            self._mask_time(before),
-        )
+        if self._is_ancient(_seconds(after) or 0):
+            return False
+        return self._mask_time(after) in ("<time>", self._mask_time(before))
 
     def _is_ancient(self, epoch_s: float) -> bool:
         """Tell whether a time is too old to come from the clock. It may well be a large number instead."""
@@ -383,11 +383,14 @@ class Masks:
                     epoch_s = _seconds(match) or self._now
                     # A whole minute that is not near now was chosen by someone, and not read from the clock.
                     is_whole_minute = ":" in text and epoch_s % 60 == 0
-                    is_chosen = is_whole_minute and not -_DAY_S < epoch_s - self._now < 3600
-                    # No two runs read the same fraction of a second from the clock. So if all runs have such a time, it
-                    # is fixed data. That holds only for a value that was not there before, and that is not about now.
-                    is_exact = _FRACTION.search(text) and not -_DAY_S < epoch_s - time.time() < _CLOCK_SLACK_S
-                    if is_chosen or (is_exact and not old.get(path)) or self._is_ancient(epoch_s):
+                    is_near_now = -_DAY_S < epoch_s - self._now < 3600
+                    is_chosen = is_whole_minute and not is_near_now
+                    # No two runs read the same fraction of a second from the clock. So if all runs have a time with a
+                    # fraction, it is fixed data. That holds only if the path had no value before, and if the time is
+                    # not about now.
+                    is_about_now = -_DAY_S < epoch_s - time.time() < _CLOCK_SLACK_S
+                    is_precise = _FRACTION.search(text) and not is_about_now and not old.get(path)
+                    if is_chosen or is_precise or self._is_ancient(epoch_s):
                         exact_times.add(text)
                     # An update counts only if both the old and the new value are a time as a whole.
                     if text == leaf:

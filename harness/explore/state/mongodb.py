@@ -72,8 +72,9 @@ class Documents:
         self._initial_documents: dict[str, list[bytes]] = {}
         self._deltas: dict[str, dict[bytes, int]] = {}
         self._write_counts: dict[str, object] = {}  # what `top` reported at the last read
-        # If the epoch changes, all collections are read again. If the count of commits does, the written ones are.
-        # Both begin as objects that equal nothing, so that the first read takes all.
+        # The epoch changes when the server restarts or a document expires. All collections are then read again. When
+        # the count of commits changes, only the collections in `_written` are. Both values begin as objects that equal
+        # nothing, so that the first read takes all collections.
         self._epoch = object()
         self._commits = object()
         self._written: set[str] = set()  # since the last reset, perhaps by a transaction that is still open
@@ -118,7 +119,8 @@ class Documents:
         commits = status.get("transactions", {}).get("totalCommitted")
 
         # A collection is stale if its count of writes differs from the last one, or if that count cannot be trusted.
-        stale = {name for name, _ in writes.items() ^ self._write_counts.items()} | self._uncounted
+        differing_counts = writes.items() ^ self._write_counts.items()
+        stale = {name for name, _ in differing_counts} | self._uncounted
         self._written |= stale
         if commits != self._commits:
             stale |= self._written
@@ -167,7 +169,7 @@ class Documents:
             if name in self._present:
                 current_listing = self._present[name]
                 # "info" holds the collection's UUID, so it differs if the collection was dropped and created again.
-                # A reset will restore its earlier options and indexes, so those are still listed.
+                # A reset will restore the earlier options and indexes of such a collection, so they still count here.
                 is_replaced = listing.get("info") != current_listing["info"]
                 if is_replaced or name in changed:
                     lost_indexes = indexes if is_replaced else []
@@ -230,8 +232,8 @@ class Documents:
                 self._write(name, needed[name], deltas[name])
             self._written |= self._refresh()
             self._remember_definitions()
-            # A worker may have begun a transaction meanwhile. Its commit would not show which collections it wrote, so
-            # these are forgotten only if no transaction is open.
+            # A worker may have begun a transaction meanwhile. Its commit would not show which collections it wrote.
+            # So the set of written collections is cleared only if no transaction is open.
             if not list(self._client.admin.aggregate(_OPEN_TRANSACTIONS)):
                 self._written = set()
 
@@ -250,7 +252,8 @@ class Documents:
             self._unsorted.add(name)
 
         is_worth_sorting = len(self._documents.get(name, ())) <= SMALL_TABLE or name in self._ordered
-        if not (name in self._unsorted and is_worth_sorting):
+        must_sort = name in self._unsorted and is_worth_sorting
+        if not must_sort:
             steps = [driver.DeleteOne(raw(id_filter)) for id_filter in lost.keys() - gained.keys()]
             steps += [
                 driver.ReplaceOne(raw(id_filter), raw(row), upsert=True) for id_filter, row in gained.items()
@@ -258,7 +261,7 @@ class Documents:
             if self._bulk_write(name, steps):
                 return
 
-        # Write the whole collection, since its order must be restored, or since a unique index has refused the patch.
+        # Write the whole collection, since its order must be restored, or since a unique index refused the steps above.
         # An updated document replaces its initial version in this dict, and so keeps its position.
         rows = {self._id_filter(row): row for row in self._initial_documents.get(name, ())}
         rows |= {self._id_filter(row): row for row, count in delta.items() if count > 0}

@@ -383,7 +383,8 @@ class MysqlServer:
         counters = set(map(tuple, self._texts(f"{_COUNTERS}; start transaction")))
         changed = {name for name, _ in counters - self._counters}
         if changed:
-            # A statement is counted when it begins, so one that is still running needs another look.
+            # The server counts a statement when it begins. If it is still running, its effect is not visible yet. The
+            # old counters are then kept, so that the next call reads the schema again.
             if not self._sql(_RUNNING_DDL):
                 self._counters = counters
             if changed & _DEFINING:
@@ -560,9 +561,11 @@ class MysqlServer:
         # If an earlier attempt has left the application's triggers dropped, the schema only looks changed.
         if not self._dropped_triggers:
             self._check_schema()
+
         # The application's triggers must not fire for our writes, so they are dropped on the tables to be written.
-        # `_counters` is empty after a new connection. The list of triggers may then be stale, so assume there are some.
-        may_have_triggers = not self._counters or any(
+        # On a new connection, our list of triggers may be stale, so assume that the application has some.
+        is_new_connection = not self._counters
+        may_have_triggers = is_new_connection or any(
             not trigger.startswith("crosswind_") for _, trigger, _ in self._triggers
         )
         tables_to_disarm = self._rows_to_write(target, self.delta()) if may_have_triggers else ()
@@ -586,6 +589,7 @@ class MysqlServer:
             for table in tables_with_entries:
                 table.rewind_log()
 
+            # A table outside InnoDB has no row locks, so a writer may have changed it again in the meantime.
             for name in by_table(minus(target, self._delta())):
                 is_disarmed = name in tables_to_disarm or not may_have_triggers
                 if is_disarmed and not self._tables[name].is_innodb:
@@ -638,8 +642,9 @@ class MysqlServer:
                 return False
             return True
 
-        # A writer locks its rows before the log, and we avoid deadlocks by doing the same. But only the logs tell which
-        # rows to reset, so the first attempt locks the logs first. A table without a log is locked whole.
+        # A writer locks its rows first and the log second, and we avoid deadlocks by using the same order. But only the
+        # logs tell which rows to reset. So the first pass of this loop has to begin with the logs, and later passes
+        # begin with the rows that it has found. A table without a log is locked as a whole.
         row_selections: list[str] = []
         while True:
             logs = [table.log or name for name, table in self._tables.items()]

@@ -59,8 +59,8 @@ def patterns_of(difference: Difference, steady: Iterable[Fact] = ()) -> list[Pat
     _, new_values = written(fact.change)
     # The difference is a new row. Its pattern has only the values that no mask has changed.
     unmasked_values = frozenset(new_values.items() & set(fact.values))
-    # One row does not show which of its values vary. But ids, times and tokens have digits, so the pattern leaves such
-    # values out, unless it would then hide a steady row too.
+    # A single row does not show which of its values vary. But ids, times and tokens have digits, so the pattern leaves
+    # out the values with digits. If this wider pattern would also hide a steady row, it keeps them after all.
     values_without_digits = frozenset(
         (path, leaf) for path, leaf in unmasked_values if not re.search(r"\d", leaf or "")
     )

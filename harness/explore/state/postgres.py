@@ -273,7 +273,9 @@ class Database:
         self._ordered: set[str] = set()  # those whose order is restored at any cost
         self._sort_waits = Counter[str]()  # how often in a row the sorting of each table has waited in vain
         self._is_contended = False  # whether a reset has ever run into a deadlock
-        # The query returns one value: a search path with all schemas. Closing makes the next connection use it.
+
+        # The query returns one value: a search path with all schemas. Settings apply only to a new connection, so the
+        # current one is closed.
         self._settings["search_path"] = self._sql(_SEARCH_PATH)[0][0]
         self.close()
         self._retrying(self._install)
@@ -339,9 +341,8 @@ class Database:
         # Each reset empties the log, so the delta is the delta at that reset (`_offset`) plus the log. A table that was
         # compared with the snapshot already has its whole delta in `rows`.
         delta = {(name, row): count for (name, row), count in self._offset.items() if name in self._logged}
-        return add(
-            delta, (((name, row), count) for (name, row), count in rows.items() if name not in self._altered)
-        )
+        new_rows = {(name, row): count for (name, row), count in rows.items() if name not in self._altered}
+        return add(delta, new_rows.items())
 
     def _check_tables(self) -> None:
         """Read the catalog, and stop trusting the tables that were altered or whose triggers have changed."""
@@ -354,11 +355,11 @@ class Database:
                 self._altered.add(name)
                 self._logged.discard(name)
                 self._remarks.altered(self._label(name))
-            elif name in self._logged and not (
-                table.is_durable and table.triggers == self.tables[name].triggers
-            ):
-                self._logged.remove(name)
-                self._remarks.slower(self._label(name), "was replaced or had its triggers switched off")
+            elif name in self._logged:
+                has_same_triggers = table.triggers == self.tables[name].triggers
+                if not (table.is_durable and has_same_triggers):
+                    self._logged.remove(name)
+                    self._remarks.slower(self._label(name), "was replaced or had its triggers switched off")
 
     def _definitions(self) -> list[Definition]:
         return postgres_schema.definitions(self._sql)
@@ -423,9 +424,10 @@ class Database:
                 if int(checksum) != self._checksums.get(name, 0)
             }
 
-        # A concurrent TRUNCATE can spoil one comparison. So if the first finds tables, a second one decides.
-        # The call is repeated on purpose: `and` yields the first set if that is empty, and otherwise the second set.
-        wrong_tables = self._retrying(compare, may_end=False) and self._retrying(compare, may_end=False)
+        wrong_tables = self._retrying(compare, may_end=False)
+        if wrong_tables:
+            # A concurrent TRUNCATE can make one comparison go wrong, so a second comparison decides.
+            wrong_tables = self._retrying(compare, may_end=False)
         self._logged -= wrong_tables
         return sorted(set(map(self._label, wrong_tables)))
 
@@ -607,7 +609,8 @@ class Database:
                 code = error.code if isinstance(error, Refused) else ""
                 # Another attempt can help if a table has just been dropped, or if an old connection has broken.
                 is_stale = code in _MISSING_OBJECT_ERRORS or (was_connected and isinstance(error, OSError))
-                if waited_s > 5 * LOCK_TIMEOUT_S or not (code in _LOCK_ERRORS or is_stale):
+                is_transient = code in _LOCK_ERRORS or is_stale
+                if waited_s > 5 * LOCK_TIMEOUT_S or not is_transient:
                     raise
                 self._is_contended |= code == _DEADLOCK
                 if code in _LOCK_ERRORS and may_end and waited_s > LOCK_TIMEOUT_S:

@@ -96,10 +96,12 @@ class Queues:
         contents: Delta = {}
         for table, queue in self._queues().items():
             # `ready` messages wait in the queue, and `held` ones are with a consumer, which has not acknowledged them.
-            # Held messages are only counted, without those that are left over from before the last reset.
+            # Held messages cannot be read, so they are only counted. The count leaves out the leftovers, which are the
+            # messages that the last reset could not remove.
             self._leftover_counts[table] = min(self._leftover_counts[table], queue.ready + queue.held)
             unread_count = queue.held - self._leftover_counts[table]
-            # Ready messages are only counted too if we cannot take them, or if leftovers have returned among them.
+            # The ready messages are not read either if we cannot take them, or if some leftovers have returned to the
+            # queue. A negative count shows the latter.
             if queue.consumers or queue.is_exclusive or unread_count < 0:
                 unread_count += queue.ready
             else:
@@ -121,7 +123,7 @@ class Queues:
                 columns = {name: value for name, value in vars(properties).items() if value}
                 text = json.dumps(columns, sort_keys=True, default=str)
                 messages.append(_Message(method.routing_key, body, text, properties, next(self._ages)))
-            # A quorum queue drops a message that comes back too often, so there they are published anew.
+            # A quorum queue drops a message that is put back too often. So its messages are published anew instead.
             if queue.type == _QUORUM:
                 channel.basic_ack(multiple=True)
                 _publish(channel, queue, messages)

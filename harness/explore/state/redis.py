@@ -249,7 +249,8 @@ class RedisKeys:
             return None
         _, listener = self._connections
         batches = []
-        # The server sends names at the end of a turn of its loop, which is after the first pong. So we ping twice.
+        # The server sends its reports at the end of a turn of its event loop, so they may follow the reply to the first
+        # PING. They have all arrived before the reply to a second PING.
         for _ in range(2):
             listener.send_command("PING")
             # Each report is ("message", channel, names). Any other reply is the pong.
@@ -328,7 +329,8 @@ class RedisKeys:
             # An equal key that was seen earlier has the original time to live, which a reset should restore.
             new = self._first_seen.setdefault(new, new)
             # A reset renews the key once less than _RENEW_S is left, but not before a tenth of its life is over.
-            self._deadlines[location] = time.monotonic() + remaining_s - min(_RENEW_S, 0.9 * new.life_s)
+            margin_s = min(_RENEW_S, 0.9 * new.life_s)
+            self._deadlines[location] = time.monotonic() + remaining_s - margin_s
         self._keys[location] = new
         add(self._delta, [(("", new), 1)])
         if new.kind == "stream":

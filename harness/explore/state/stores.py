@@ -136,10 +136,10 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
                 f"{store.name}: to read and reset its data, pip install {driver}"
             )
 
-    # One more tracker watches the exchanges. It finds mails, and calls to stores that cannot be read. If there are two
-    # servers that are not stores, one is the application and the other may accept mail, so the tracker is added too.
-    other_roles = {store.name for store in stores if store.kind != "smtp"} | set(app.external)
-    servers = [node for node, role in app.roles.items() if role not in other_roles and app.node(node).address]
+    # One more tracker watches the exchanges. It is needed to find mails, and calls to stores that cannot be read.
+    # Mail is possible as soon as two servers are not stores: one is the application, and the other may accept its mail.
+    excluded = {store.name for store in stores if store.kind != "smtp"} | set(app.external)
+    servers = [node for node, role in app.roles.items() if role not in excluded and app.node(node).address]
     may_receive_mail = len(servers) > 1 or any(store.kind == "smtp" for store in stores)
     unknown_images = _unknown_images(app, skip)
     if unread or unknown_images or may_receive_mail:
