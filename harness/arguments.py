@@ -107,7 +107,7 @@ def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:
         if name in keywords:
             return
         similar = get_close_matches(name, keywords, n=1)
-        # A role is a class or an object, so a keyword with a number or a string cannot name one.
+        # A role is a class or an object. So if the value is a number or a string, the keyword does not name a role.
         looks_misspelled = similar and isinstance(value, (int, float, str))
         if takes_roles and not looks_misspelled:
             return

@@ -34,7 +34,8 @@ def is_internal(error: BaseException) -> bool:
     Crosswind and the standard library, unless it is an OSError, a MemoryError or one of Crosswind's own errors. The
     modules that work closely with the user's code do not count as Crosswind here.
     """
-    if any(isinstance(link, (InternalError, HelperFailed)) for link in (error, error.__cause__)):
+    internal_classes = (InternalError, HelperFailed)
+    if isinstance(error, internal_classes) or isinstance(error.__cause__, internal_classes):
         return True
     if not isinstance(error, Exception) or isinstance(error, (OSError, MemoryError)) or is_deliberate(error):
         return False

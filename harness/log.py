@@ -53,8 +53,9 @@ _handlers_lock = threading.Lock()
 @contextmanager
 def _logging_to(handler: logging.Handler) -> Iterator[None]:
     """Give a handler all records during the block, without showing more of them to any other handler."""
-    # The logger must pass DEBUG records for our handler. So it stops propagating, and `_to_program_handlers` forwards
-    # to the program's own handlers instead. The last of our handlers to leave undoes this.
+    # Our handler needs DEBUG records, so the logger's level is lowered. The program's own handlers must not get these
+    # extra records. So the logger stops propagating, and `_to_program_handlers` forwards only the records that the
+    # program has asked for. All this is undone when the last of our handlers is removed.
     with _handlers_lock:
         _our_handlers.add(handler)
         log.addHandler(handler)

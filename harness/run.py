@@ -160,9 +160,9 @@ def _run_once(
         with internal_errors_named():
             return run_and_report(plan, runs, show, schedule, tuning)
 
-    # A run on HOSTS needs network namespaces, which normally takes a child process. But `plan.references`, the objects
-    # that a test has passed, may share state with the test. So a run that has any stays in this process, provided that
-    # this process can create the hosts itself.
+    # A run on HOSTS needs network namespaces, so it normally runs in a child process. There is one exception.
+    # `plan.references` are the objects that a test has passed, and they may share state with the test. A run with such
+    # objects therefore stays in this process, provided that this process can create the hosts itself.
     if plan.network != HOSTS or (plan.references and has_own_host()):
         return run_in_this_process()
 
@@ -269,7 +269,8 @@ def _raise_unless_judged(crash: BaseException, judged_run: Run, trial: Trial) ->
         failed_to_start = isinstance(crash, ClusterError) and not judged_run.history.ops
         if not failed_to_start:
             return
-        # If the error does not already say that a node has ended, add what the checkers have found.
+        # The error is raised instead of the violation, so add the violation to it as a note. That is not needed if the
+        # error itself already reports the exit of a node.
         exited_nodes = {node_exit["node"] for node_exit in trial.facts["exits"]}
         reports_an_exit = isinstance(crash, ClusterError) and crash.ended_node in exited_nodes
         if not reports_an_exit:
@@ -309,7 +310,7 @@ def _interrupt_deferred(crash: BaseException | None) -> Iterator[None]:
     finally:
         last_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
 
-    # Only `on_first_interrupt` installs `leave`, the handler that ends the process.
+    # A first Ctrl-C has replaced the handler with `leave`, which ends the process. So that handler shows the interrupt.
     was_interrupted = last_handler is leave
     if was_interrupted:
         raise KeyboardInterrupt from crash

@@ -209,7 +209,7 @@ class Trial:
             effects = declared(self._faults.get(name) or NEMESES.get(name))
             self.facts.setdefault("declared", {})[name] = vars(effects) | {"harms": sorted(effects.harms)}
 
-        # This list is still empty. The faults add the times in which they silence a node.
+        # This list is still empty. During the run, the faults add the periods in which they silence a node.
         self.facts["silences"] = in_force(cluster).spans
 
     def _draw_schedule(
@@ -365,7 +365,8 @@ class Trial:
                 await injector.heal()
         if load.meter is not None:
             self.facts["rate"] = load.meter.facts()
-        # After an early stop, faults were healed only now. So do what an operator does when a fault has ended.
+        # After an early stop, the last faults were healed just above, outside the schedule. Nobody has called
+        # `after_step` for them yet, which does what an operator does when a fault has ended.
         if "stopped_early" in self.facts and not injector.stuck:
             await phases.after_step()
         self.facts["still_harmed"] = list(await cluster.still_harmed())

@@ -279,12 +279,12 @@ class _Phases:
         """Make the final reads, and wait so that every follower has time to apply the last commands."""
         if not recovered:
             return {}
-        applied_by_s = now_s() + APPLIED_WITHIN_S
+        apply_deadline_s = now_s() + APPLIED_WITHIN_S
         wanted, answered = await self._load.final_reads(FINAL_READS_DEADLINE_S)
         has_jobs = isinstance(self._load.workload, Jobs)
         settle_deadline_s = SETTLE_DEADLINE_WITH_JOBS_S if has_jobs else SETTLE_DEADLINE_S
         settled = await until(self._settled, settle_deadline_s, _POLL_S, what="all nodes to catch up")
-        await asyncio.sleep(max(0.0, applied_by_s - now_s()))
+        await asyncio.sleep(max(0.0, apply_deadline_s - now_s()))
         await self._watch.ask_for_workers()
         return {"final_reads": {"wanted": wanted, "answered": answered}, "settled": settled}
 

@@ -205,7 +205,9 @@ class UserSystem(System[Described]):
                 for name in DEFAULT_NEMESES
                 if name in self.nemeses and NEMESES[name].min_nodes <= node_count
             ]
-        if not nemeses:  # The system supports none of them. The plan for the first will explain why.
+        if not nemeses:
+            # The system supports no default fault. Ask for the first one anyway, so that the check of its plan
+            # raises an error that explains why.
             nemeses = [DEFAULT_NEMESES[:1]]
 
         if not workloads:
@@ -257,8 +259,8 @@ class UserSystem(System[Described]):
             machines.check_plan(plan.ssh, self.description, plan.nodes)
             return SSH
 
-        # `wanted` returns the network that the options and the system's class ask for, which may still be "auto".
         with_own_code = not plan.loadable or any(map(is_own, (plan.workload, *plan.nemeses, *plan.checks)))
+        # `wanted` returns the network that the options and the system's class ask for, which may still be "auto".
         network = wanted(self.description, plan.network, with_own_code=with_own_code)
         if network not in (HOSTS, AUTO):
             return network
@@ -414,7 +416,7 @@ class UserSystem(System[Described]):
         versions_by_role = upgradable(self.description)
         max_versions = max(map(len, versions_by_role.values()))
 
-        # The first role that can downgrade decides.
+        # Use the setting `can_downgrade` of the first role that allows downgrades, or False if no role does.
         downgrade_settings = (self.description.for_role(role).can_downgrade for role in versions_by_role)
         can_downgrade = next(filter(None, downgrade_settings), False)
 
@@ -498,7 +500,9 @@ class UserSystem(System[Described]):
         while frame is not None and not _is_user_module(frame.tb_frame.f_globals):
             frame = frame.tb_next
         explains_itself = isinstance(crash, (ClusterError, RehearsalError, ShapeError))
-        return crash.with_traceback(frame) if frame or explains_itself else crash
+        if frame is not None or explains_itself:
+            return crash.with_traceback(frame)
+        return crash
 
     @contextlib.contextmanager
     def _as_plan_error(self) -> Iterator[None]:

@@ -95,7 +95,8 @@ class ClusterClient:
         self._sequence = 0
         self._session_lock = threading.Lock()
 
-        # The connections have an event loop of their own, so the client also works where one runs, as in a notebook.
+        # The connections get their own event loop, in a separate thread. The client therefore also works in a thread
+        # that already runs an event loop, as in a notebook.
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="cluster client", daemon=True)
         self._thread.start()

@@ -161,7 +161,9 @@ def ask(request: Request) -> Reply:
     assert keeper.stdout is not None
     with keeper.stdout:
         first_line = keeper.stdout.readline().strip()
-    reply = fault_server.ask(path, request) if first_line == READY else None
+    # The new process prints READY once it listens. If it cannot start, it prints the reason instead.
+    if first_line == READY:
+        reply = fault_server.ask(path, request)
     if reply is None:
         problem = first_line.removeprefix(READY)
         raise ClusterError(problem or f"the process that keeps the faults has ended; see {log}")
@@ -195,6 +197,7 @@ async def keep_faults() -> None:
         async with fault_server.serving(path, carry_out):
             print(READY, flush=True)
             ending = asyncio.create_task(finished.wait())
+            # If the id of the gateway's container changes, the user has removed or recreated the cluster.
             while not ending.done() and await cluster.gateway_id() == gateway_id:
                 await asyncio.wait([ending], timeout=LOOK_S)
     finally:

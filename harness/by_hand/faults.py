@@ -107,7 +107,9 @@ class Faults:
         links = [link for link in _links_between(clouds) if link not in already_cut]
         if not links:
             raise ClusterError(f"{_between(clouds)} is already cut; `crosswind cluster heal` ends that")
-        # Two running nodes always talk to each other. A worker may have no connection that crosses the cut.
+
+        # Two running nodes always talk to each other, so a cut between them must hold bytes back. The other links may
+        # be quiet, because a worker may have no connection that crosses the cut.
         busy_links = await self._links_of_running_nodes(links)
         may_be_quiet = [link for link in links if link not in busy_links]
 
@@ -135,7 +137,7 @@ class Faults:
         extra_ms = round_trip_ms / 2
         measurable_links = set(await self._links_of_running_nodes(links)) - self._links_with("partition")
         unmeasurable_links = [link for link in links if link not in measurable_links]
-        # This placeholder stays if `delay` raises an error.
+        # `undo` reads `evidence`. If `delay` raises an error below, `undo` finds this placeholder.
         evidence = conclude((), {}, ["the delay failed"], "")
 
         async def undo() -> Evidence:

@@ -68,7 +68,8 @@ async def read_status(location: Location, conversations: Mapping[str, Conversati
     """Ask each node for its state, and the leader for the workers."""
     nodes = tuple(await asyncio.gather(*(_node_state(location, *item) for item in conversations.items())))
 
-    # A leader that is cut off may not know yet that it was replaced. So its own word is not enough.
+    # A leader that is cut off may not know yet that it was replaced. So a node that claims to lead counts as the leader
+    # only if a majority confirms that. Its answer to the request for the workers includes this confirmation.
     claimants = [node for node in nodes if node.role == "leader"]
     if claimants:
         newest = max(claimants, key=lambda node: node.term or 0)

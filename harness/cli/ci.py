@@ -33,8 +33,10 @@ def publishing(flags: argparse.Namespace) -> Iterator[Callable[[SearchResult], N
     """
     # Empty the file before the search. A bad path is then reported before any time is spent, and a crash does not
     # leave the result of an earlier search behind.
-    if flags.junit_xml and (problem := _write(flags.junit_xml, b"", "wb")):
-        raise OptionError(f"--junit-xml: {problem}; name another file")
+    if flags.junit_xml:
+        problem = _write(flags.junit_xml, b"", "wb")
+        if problem:
+            raise OptionError(f"--junit-xml: {problem}; name another file")
 
     results = list[SearchResult]()
     is_on_github = os.environ.get("GITHUB_ACTIONS") == "true"

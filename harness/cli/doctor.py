@@ -160,13 +160,14 @@ async def _check_machines(fleet: Fleet, required: list[str], problems: list[str]
                 problem = missing_abilities.get(ability, "")
                 report(f"  {ability}", f"for {ABILITIES[ability]}", problem, is_required=bool(required))
 
-        # Check that the machines reach each other.
+        # Check that the machines reach each other. For that, `meet` has each machine listen on a port.
         if fleet.of:
             any_free_port = (0,)
             await fleet.meet(dict.fromkeys(fleet.of, any_free_port))
             addresses = ", ".join(f"{name} at {address}" for name, address in fleet.dialled.items())
             report("network", f"this machine and all others reach {addresses}")
-            # Faults of links tell senders apart by address, so no machine may see two of them at the same one.
+            # A link fault recognises a sender by its address. So it cannot work if a machine sees two other machines
+            # under the same address. `confusion` describes such a case.
             if problem := fleet.confusion():
                 report("  links", "for faults of links", problem, is_required="links" in required)
     except ClusterError as error:

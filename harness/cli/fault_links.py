@@ -39,16 +39,16 @@ class LinkFault:
         first_side_size = len(asked.sides[0])
         first_side = cluster.nodes[:first_side_size]
         second_side = cluster.nodes[first_side_size:]
-        both_ways = []
+        self._links: list[tuple[str, str]] = []
         for first, second in product(first_side, second_side):
-            both_ways += [(first, second), (second, first)]
-        self._links = [
-            (source, target) for source, target in both_ways if source in first_side or not asked.one_way
-        ]
+            for source, target in ((first, second), (second, first)):
+                # With --one-way, the fault affects only what the first side sends.
+                if source in first_side or not asked.one_way:
+                    self._links.append((source, target))
 
         template = "from {} to {}" if asked.one_way else "between {} and {}"
         self._where = template.format(", ".join(first_side), ", ".join(second_side))
-        # `inject` replaces this if it succeeds.
+        # Only a latency uses this evidence, when it is healed. `inject` replaces the placeholder if it succeeds.
         self._inject_evidence = conclude(cluster.nodes, {}, ["the fault failed before it was complete"], "")
 
     async def inject(self) -> Evidence:

@@ -158,11 +158,15 @@ def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) ->
     # Dask's workers may lack the user's files, so collect those for them. Local runs use the working directory.
     sources = collect(options) if flags.dask else Sources(str(Path.cwd()))
 
-    # Unless something fixes the number of parallel runs, it adapts to the capacity of this machine. `is_shared` means
-    # that all runs would use the same nodes. With --ssh, `groups` has a group of machines for each parallel run.
-    has_fixed_jobs = flags.jobs or flags.dask or space.is_shared or space.groups
-    capacity = None if has_fixed_jobs else Capacity(MOST_JOBS)
-    max_jobs = capacity.most if capacity else (flags.jobs or len(space.groups) or 1)
+    # Decide how many runs may go on at the same time. `is_shared` means that all runs would use the same nodes.
+    # With --ssh, `groups` has a group of machines for each parallel run.
+    if flags.jobs or flags.dask or space.is_shared or space.groups:
+        capacity = None
+        max_jobs = flags.jobs or len(space.groups) or 1
+    else:
+        # Nothing fixes the number of parallel runs, so it adapts to the capacity of this machine.
+        capacity = Capacity(MOST_JOBS)
+        max_jobs = capacity.most
 
     with contextlib.ExitStack() as stack:
         executor, at_a_time = stack.enter_context(on_dask(flags.dask, 1) if flags.dask else threads(max_jobs))

@@ -31,8 +31,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Print the path of the report, and open it if there is a browser. Raises RecordError."""
-    start_folder = options.run or (RUNS if options.all else RUNS.parent)
-    # If the named folder holds nothing, go on with it anyway, so that the error below says which file it lacks.
+    default_folder = RUNS if options.all else RUNS.parent
+    start_folder = options.run or default_folder
+    # If the named folder holds no run, go on with it anyway. Loading it then raises an error that names the missing
+    # file.
     directory = _newest(start_folder) or options.run
     if directory is None:
         what = f"run in {RUNS}" if options.all else f"run, hunt or exploration in {RUNS.parent}"

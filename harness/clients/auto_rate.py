@@ -49,7 +49,8 @@ class AutoRate:
 
         ok_s, unknown_s: the successful operations and the unknown outcomes per second. cores: the CPU usage in cores
         """
-        # Count the intervals in which most operations time out although no fault is active. Many mean an overload.
+        # Count the intervals in which most operations time out although no fault is active. Many such intervals in a
+        # row mean that the system is overloaded, and the rate is then halved.
         if self._recorder.faults or ok_s > unknown_s:
             self._overloaded_intervals = 0
         elif unknown_s:
@@ -62,7 +63,10 @@ class AutoRate:
         # Otherwise move towards the rate that would cost SHARE of a core, but rise only while the system keeps up.
         system_keeps_up = ok_s >= KEEPS_UP * self.rate
         max_rate = self.rate * RISE if system_keeps_up else self.rate
-        affordable_rate = self.rate * max(FALL, SHARE / cores) if cores else MOST_RATE
+        if cores:
+            affordable_rate = self.rate * max(FALL, SHARE / cores)
+        else:
+            affordable_rate = MOST_RATE
         target_rate = max(self._initial_rate, min(affordable_rate, MOST_RATE))
         self.rate = min(max_rate, target_rate)
 

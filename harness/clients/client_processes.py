@@ -204,7 +204,7 @@ class _Server:
 
             # The first call is that of the constructor.
             _, (node_name, nodes) = channel.receive()
-            # `routes` notes which nodes the client connects to, and GIVEN holds the node that it was told to use.
+            # `routes` records which nodes the client connects to. GIVEN holds the node that the client was told to use.
             routes = ClientRoutes(nodes)
             routes.watch()
             stack.callback(routes.close)

@@ -75,37 +75,38 @@ async def _test_delete_method(workload: Deleting, client: Client, until_s: float
     """
     delete = getattr(client, workload.delete_method)
     write = partial(workload.write_spare, client)
-    # `first` is deleted, and `second` must survive that. `unread` is deleted too, but no cache has seen it before.
-    unread, first, second = [await _retry(client, write, until_s) for _ in range(3)]
+    # The test deletes `deleted`, and `kept` must survive that. It also deletes `unread`. That value is not read before
+    # its deletion, so no cache can hold it.
+    unread, deleted, kept = [await _retry(client, write, until_s) for _ in range(3)]
 
     async def expect(spare: object, *, present: bool, complaint: str, by_s: float) -> None:
-        """Read until the spare value is `present`, or absent. Raise _NoDelete if it is not by the time `by_s`."""
+        """Read until the spare value is present or absent, as expected. Raise _NoDelete if it is not by `by_s`."""
         while await _retry(client, partial(workload.has_spare, client, spare), by_s) != present:
             if now_s() >= by_s:
                 raise _NoDelete(complaint)
             await asyncio.sleep(PAUSE_S)
 
-    for spare in (first, second):
+    for spare in (deleted, kept):
         await expect(
             spare, present=True, complaint=f"reads did not find {spare} before it was called", by_s=until_s
         )
 
     # The method must remove the value that it is given, and no other.
-    for spare in (first, unread):
+    for spare in (deleted, unread):
         await _retry(client, partial(delete, spare), now_s() + SHOWS_WITHIN_S)
     try:
-        complaint = f"reads still found {first} afterwards"
-        await expect(first, present=False, complaint=complaint, by_s=now_s() + SHOWS_WITHIN_S)
+        complaint = f"reads still found {deleted} afterwards"
+        await expect(deleted, present=False, complaint=complaint, by_s=now_s() + SHOWS_WITHIN_S)
     except _NoDelete as error:
-        # Reads still find `first`. But if `unread` is gone, the method does delete, and the system only has a stale
+        # Reads still find `deleted`. But if `unread` is gone, the method does delete, and the system only has a stale
         # cache. Otherwise, this raises the same complaint again.
         await expect(unread, present=False, complaint=str(error), by_s=now_s())
-    complaint = f"called for {first}, it also deleted {second}"
-    await expect(second, present=True, complaint=complaint, by_s=now_s() + SHOWS_WITHIN_S)
+    complaint = f"called for {deleted}, it also deleted {kept}"
+    await expect(kept, present=True, complaint=complaint, by_s=now_s() + SHOWS_WITHIN_S)
 
-    # The load will also delete values that are not there, so try that: `first` is gone already. A refusal is fine,
-    # but any other error propagates, because it would end the run. This also removes `second`.
-    for spare in (second, first):
+    # Clean up `kept`. Then delete `deleted` a second time, because the load will also delete values that are not
+    # there. The system may refuse that. Any other error propagates, because during the load it would end the run.
+    for spare in (kept, deleted):
         with contextlib.suppress(_NoDelete):
             await _retry(client, partial(delete, spare), now_s())
 

@@ -85,7 +85,8 @@ class HistoryFile:
                     f"{os.strerror(error_number)}; make room there, or lower --rate or --time-limit"
                 )
                 # Remove a partly written line. Whole lines stay, because a reader may have seen them.
-                whole_lines_size = lines.rfind(b"\n", 0, len(lines) - len(unwritten)) + 1
+                written_size = len(lines) - len(unwritten)
+                whole_lines_size = lines.rfind(b"\n", 0, written_size) + 1
                 with contextlib.suppress(OSError):
                     self._file.truncate(self._size + whole_lines_size)
         raise RecordError(f"{self._path} cannot be written: {self._problem}")

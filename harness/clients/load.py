@@ -85,8 +85,8 @@ class Load:
         self.loads.append(self)
         self.prefix = prefix_of(workload.name) if workload_count > 1 else ""
         self.workload = workload
-        # A workload that addresses a specific role has `beside`, which creates the workload for the system's default
-        # nodes. The role "" stands for those nodes.
+        # If a workload addresses the nodes of a specific role, its function `beside` creates a second workload, which
+        # writes to the system's default nodes. The role "" stands for the default nodes.
         default_workload = workload.beside() if workload.beside else workload
         self._workload_by_role = {"": default_workload, workload.role: workload}
         self.clients = clients or cast(Any, plan.subject).clients(cluster)
@@ -104,9 +104,10 @@ class Load:
         self._site = next(iter(sites))
         self._slots = [Slot.of(number, sites, workload.role) for number in slot_numbers]
 
-        # The first process in a slot has the slot's number as its id. All loads draw later ids from one counter.
+        # The first process in a slot has the slot's number as its id. Later processes get their ids from a counter,
+        # which the loads of all workloads share.
         first_free_id = plan.concurrency
-        if workload.beside:
+        if workload.beside:  # The extra process that writes to the default nodes needs a slot too.
             self._slots.append(Slot(plan.concurrency, self._site))
             first_free_id += 1
         self._process_ids: count[int] = first._process_ids if first else count(first_free_id)
@@ -208,7 +209,10 @@ class Load:
         reads = self.workload.final_reads()
         draws = [partial(_constant, read) for read in reads]
         answered = await self._retry_until_ok(self.workload.role, draws, deadline_s)
-        drains = _method_or_default(self.workload, "drains")(first=True)
+
+        # Each drain counts as one read, which is answered if the drain finishes.
+        get_drains = _method_or_default(self.workload, "drains")
+        drains = get_drains(first=True)
         for drain in drains:
             drained = await self.drain(drain, self.caller(final=True), deadline_s, now_s)
             if not drained.unfinished:
@@ -299,8 +303,8 @@ class Load:
         meter = self.meter if is_main_load else None
         mean_interval_s = self.plan.concurrency / self.plan.least_rate if is_main_load else COMMANDS_EVERY_S
         catch_up_s = 0.0 if self.clients.has_sessions else CATCH_UP_S
-        # With sessions, a client can be kept after an unknown outcome: a late command has no effect once a later one
-        # was applied.
+        # A client with a session can be kept after an unknown outcome. If the unanswered command arrives after the
+        # session's next command was applied, the system ignores it.
         keeps_client = slot.retry and not slot.role and self.clients.has_sessions
         # A few slots "rush": they skip their pauses around each fault, so that the fault is likely to hit a commit that
         # is under way.

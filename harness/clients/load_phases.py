@@ -64,8 +64,8 @@ class AroundLoad:
         if workload_name in TRANSACTIONAL and consistency and hides_losses(consistency):
             load.commits = Commits(consistency)
 
-        # `local` operations are those that a client may answer from its own memory, so they do not prove that a node
-        # is available. Operation names in the history have the prefix of their load, so the run-wide list needs it too.
+        # A client may answer a `local` operation from its own memory, so such an operation does not prove that a node
+        # is available. The list for the whole run names these operations as the history does, with the load's prefix.
         if local_operations := load.workload.local:
             self._facts_by_load[load]["local"] = list(local_operations)
             self._facts.setdefault("local", []).extend(load.prefix + f for f in local_operations)

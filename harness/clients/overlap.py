@@ -67,14 +67,15 @@ async def expect_apart(calls: Mapping[Load, RollCall], deadline_s: float) -> Non
         ]
         await _readers_with_news(readers)  # The first reads only learn what is already there.
 
-        # Each workload writes once. If another then reads something new, each earlier writer is a suspect, because a
-        # write may show late.
+        # The workloads take turns, and each writes once. If another workload then reads something new, every workload
+        # that has written so far is a suspect, because a write may become visible late.
         suspects: list[Load] = []  # The latest writer comes first.
         for current in readers:
             suspects.insert(0, current.load)
             await current.load.command(deadline_s)
             is_last_write = current is readers[-1]
-            # An earlier write has the following rounds to show. The last one has none, so it gets some time.
+            # A write that becomes visible late is noticed in a later turn. No turn follows the last write, so wait
+            # a moment for that write.
             await asyncio.sleep(SHOWS_WITHIN_S if is_last_write else 0)
 
             for reader in await _readers_with_news(readers):

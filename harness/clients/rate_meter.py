@@ -80,8 +80,8 @@ class RateMeter:
         recorder = self._recorder
         ended_ns = completion.time_ns
         self._operations += 1
-        # `fault_steps` counts the nemesis's records. A slot is fault-free while that count equals its own copy. After
-        # a fault, the copy catches up below, at the slot's first success without an active fault.
+        # `recorder.fault_steps` grows whenever a fault is injected or healed. Each slot remembers the value from its
+        # last success without an active fault. If the value is still the same, no fault has disturbed this operation.
         is_fault_free = self._fault_steps[slot] == recorder.fault_steps
         if is_fault_free:
             call_ns = ended_ns - invocation.time_ns
@@ -115,7 +115,8 @@ class RateMeter:
 
             operations = self._operations - operations_before
             fault_free_operations = self._fault_free_operations - fault_free_before
-            if not self._recorder.fault_steps or fault_free_operations > operations / 2:
+            had_faults = self._recorder.fault_steps > 0
+            if not had_faults or fault_free_operations > operations / 2:
                 readings = zip(self._fault_free_usage, before, after, strict=True)
                 self._fault_free_usage = _Usage(*(total + end - start for total, start, end in readings))
             before = after
@@ -164,16 +165,19 @@ class RateMeter:
         if busiest_process >= BUSY_PROCESS:
             return "harness" if harness_busy >= clients_busy else "client-processes"
 
-        # No process is at its limit. Blame the machine if it is too busy. Otherwise blame the calls, if their slowness
-        # explains at least half of the time that the clients have lost.
+        # No process is at its limit. The clients have lost the time by which their operations took longer than the
+        # requested rate allows. Slow calls are the cause if they explain at least half of that time.
         lost_ns = self._fault_free_ns - self._fault_free_operations * self._interval_ns
-        slow_calls_explain_it = self._overrun_ns >= lost_ns / 2
-        suffers_from_busy_machine = busiest_process >= COMPETES or not slow_calls_explain_it
-        is_machine_full = machine_busy >= BUSY_MACHINE
-        is_starved = is_machine_full and suffers_from_busy_machine
-        if self._lacks_idle_cores(harness_busy, machine_busy) or is_starved:
+        calls_are_slow = self._overrun_ns >= lost_ns / 2
+
+        # A full machine is to blame if our processes compete for its CPU, or if there is no other explanation.
+        competes_for_cpu = busiest_process >= COMPETES
+        full_machine_explains_it = machine_busy >= BUSY_MACHINE and (competes_for_cpu or not calls_are_slow)
+        if self._lacks_idle_cores(harness_busy, machine_busy) or full_machine_explains_it:
             return "machine"
-        return self._cause_of_slow_calls() if slow_calls_explain_it else "harness"
+        if calls_are_slow:
+            return self._cause_of_slow_calls()
+        return "harness"
 
     def _cause_of_slow_calls(self) -> str:
         """Return "faults", "unanswered" or "system", for a load that was limited by the time in its calls."""

@@ -115,7 +115,11 @@ class Recorder:
         """
         # Each inject and each heal is recorded twice: as "invoke" when it begins, and as "info" when it has ended.
         # `acting` counts those that are under way.
-        self.acting += 1 if kind == "invoke" else -1
+        if kind == "invoke":
+            self.acting += 1
+        else:
+            self.acting -= 1
+
         # A fault is active from the invocation of its injection to the completion of its healing.
         action = value.get("action")
         if kind == "invoke" and action == "inject":

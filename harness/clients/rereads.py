@@ -79,7 +79,8 @@ class Rereads:
             while not stop.is_set():
                 last_write = load.last_write
                 fault_steps = load.fault_steps
-                # While the node is paused, `write_before_pause` stays as it is, and `last_write` may move on.
+                # `write_before_pause` follows `last_write` only while the node is not paused. So the two differ once
+                # the other nodes have accepted a write during the pause.
                 if active_faults.silenced.get(node) != "paused":
                     write_before_pause = last_write
 

@@ -87,7 +87,8 @@ class RollCall:
         Return how many reads were wanted, how many were answered, and the history indices of their invocations.
         """
         reads = self._workload.final_reads()
-        # A single node needs no reads of its own, because the first round below already goes there.
+        # The reads are made in two rounds: first through any node, and then at each of `serving_nodes`. If clients talk
+        # to only one node, the second round would repeat the first, so the list stays empty.
         serving_nodes = []
         if len(self._served) > 1:
             unable_nodes = {*self._stuck, *self._refusing_nodes}
@@ -100,9 +101,13 @@ class RollCall:
             invocations.extend(await self._read_all(caller, share, repeat_until_s, clock))
 
         # The first round uses clients that may turn to any node, so that each read gets an answer even if some nodes
-        # refuse it. These reads normally count towards the run's coverage, like the load's operations. But very many
-        # reads could hide a load in which nothing succeeded. They therefore use `self.caller`, which does not count.
-        new_caller = self.caller if len(reads) > FEW_KEYS else self._load.caller
+        # refuse it.
+        if len(reads) > FEW_KEYS:
+            # Very many successful reads could hide a load in which nothing succeeded. The operations of this class's
+            # own callers do not count towards the run's coverage.
+            new_caller = self.caller
+        else:
+            new_caller = self._load.caller
         await self._load.together(
             read(new_caller(final=True), share) for share in self._divide_reads(reads, 1)
         )
@@ -250,13 +255,15 @@ class RollCall:
         repeat_until_s: until this time, a read is repeated if its result lacks acknowledged elements
         """
         node = caller.pinned
+        # A node may refuse a read in the way that healthy followers do. But a client that is not pinned to a node can
+        # turn to another one, so it accepts no refusal.
         refusals = self._healthy_manners("read", node) if node else set()
-        # `refusals` holds the ways in which a healthy follower answers. A client that may use any node accepts none.
         invocations: list[int | None] = []
         async with caller:
             for position, read in enumerate(reads):
                 deadline_s = max(now_s(), repeat_until_s) + self._catch_up_s
                 while True:
+                    # Once it is too late to repeat the read, even an incomplete result is accepted.
                     too_late = now_s() >= repeat_until_s
                     answer = await caller.ask(*read)
                     if answer.type == "ok" and self._accept(answer, caller, too_late=too_late):

@@ -63,14 +63,15 @@ class Capacity:
         if now.at_s < self._limited_until_s:
             limit = min(limit, self._limit_after_stall)
         bytes_per_cluster = max(CLUSTER_BYTES, (self._free_bytes_without_clusters - now.free_bytes) / running)
-        # Memory must suffice for the new cluster and a spare one. For CPU, the new cluster counts only as half. That
-        # rounds the number of clusters that fit into BUSY_SHARE of the cores to the nearest whole number.
-        return (
-            running < limit
-            and now.free_bytes >= 2 * bytes_per_cluster
-            and self._idle_cores() >= IDLE_CORES
-            and (running + 0.5) * self._cores_per_cluster() <= BUSY_SHARE * now.cores
-        )
+        # The free memory must suffice for the new cluster and for a spare one.
+        has_memory_for_two = now.free_bytes >= 2 * bytes_per_cluster
+        if running >= limit or not has_memory_for_two or self._idle_cores() < IDLE_CORES:
+            return False
+
+        # The new cluster counts only as half a cluster, which rounds to the nearest whole number. For example, if
+        # there are cores for 2.6 clusters, a third may start. With cores for 2.4 clusters, it may not.
+        needed_cores = (running + 0.5) * self._cores_per_cluster()
+        return needed_cores <= BUSY_SHARE * now.cores
 
     def _take_reading(self, running: int) -> Reading:
         """Read the machine's usage, add it to the window of readings, and return it."""

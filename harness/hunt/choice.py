@@ -176,7 +176,7 @@ class Chooser:
         self._turns_s: dict[int, list[float]] = defaultdict(list)
         self._overheads_s: list[float] = []
 
-        # {fault: its name within the name of a finding}. `harms` translates the one into the other.
+        # {fault: what the names of findings call this fault}
         self._name_in_findings = {
             fault: harms(plan.fault_words)[0] for (fault, _), plan in space.alone.items()
         }
@@ -232,7 +232,7 @@ class Chooser:
 
         for failure in outcome.failures:
             key = failure.name, outcome.workload_of(failure), mix.nodes
-            # A run that repeats or shrinks a failure does not count that failure again.
+            # A run that was not drawn repeats or shrinks an earlier failure. It counts only failures that are new.
             if is_drawn or not self._failures[key]:
                 self._failures[key] += 1
             # `failure.blamed` is the number of the step that most likely caused the failure.
@@ -264,14 +264,17 @@ class Chooser:
             self._has_calibrated = True
         if run_type == "deep" and outcome.ending == "no" and mix.nemeses != CALM:
             self._deep_finds += 1
-        # A stall of the machine, or the other fault of a pair, may be why a fault had no effect. Such runs are skipped.
+        # A fault may have had no effect only because the machine stalled, or because of the other fault in its pair.
+        # So neither a stalled run nor a pair run counts against a fault.
         if not outcome.stall_s and not mix.turns:
             self._count_faults_without_effect(outcome)
         self._count_inconclusive(outcome)
 
-        # Measure what a run spends outside its load, and how long a plain outage takes on this number of nodes.
+        # Measure the time that a run spends outside its load.
         if outcome.reached == "load" and outcome.failure is None:
             self._overheads_s.append(outcome.took_s - mix.time_limit_s - mix.quiet_s)
+        # Measure how long a plain outage takes on this number of nodes. `outcome.faults` counts the injections that
+        # took effect, and `_cost` says how long a fault takes, as a multiple of a plain outage.
         if run_type == "broad" and outcome.ending == "yes" and outcome.faults:
             costs = [self._cost(fault, mix.nodes) for fault in outcome.effective or mix.nemeses]
             seconds_per_injection = mix.time_limit_s / outcome.faults
@@ -286,13 +289,15 @@ class Chooser:
     def _count_faults_without_effect(self, outcome: Outcome) -> None:
         """Count the run against each family of faults (see `_family`) that had no proven effect in it."""
         faults = outcome.unproven
+        # If a vacuous run names no unproven fault and had no effective injection, it counts against all its faults.
         if not faults and outcome.ending == "vacuous" and not outcome.faults:
             faults = outcome.attempt.mix.nemeses
         families = set(map(_family, faults))
         if self._space.is_sharded:
-            # Perhaps only one node reads the time, and a pair of faults visits all nodes.
+            # On shards, perhaps only one node reads the time, so a clock fault may simply have hit another node.
+            # The fault stays in use, because pairs of faults visit all nodes.
             families.discard(Clock.name)
-        # One crash point that never came says nothing against the others.
+        # Once any crash point has had an effect, a point that the system never reached does not count against the rest.
         if any(_family(name) == CRASH_POINT for name in (*self._tried, *outcome.faults_tried)):
             families.discard(CRASH_POINT)
         self._runs_without_effect.update(families)
@@ -384,8 +389,8 @@ class Chooser:
         if run_type == "deep":
             # Runs without faults count as deep runs, but never have maintenance.
             earlier_runs -= self._uses[NO_FAULT]
-        # The runs of each type alternate, and usually the first has no maintenance. There are two exceptions, in which
-        # maintenance should meet commits early: pair runs with transactions, and broad runs on shards.
+        # Within each type, runs with and without maintenance alternate, and usually the first run goes without.
+        # Pair runs with transactions and broad runs on shards begin with maintenance, so that it meets commits early.
         begins_with_maintenance = {"pairs": bool(self._space.transactional), "broad": self._space.is_sharded}
         if begins_with_maintenance.get(run_type):
             return earlier_runs % 2 == 0
@@ -472,20 +477,21 @@ class Chooser:
             return ["broad", "deep"]
 
         # A deep run starts if deep runs have had less than their share, and are less than a third of the active runs.
+        fair_deep_runs = sum(run_counts.values()) * SHARES["deep"] / sum(SHARES.values())
+        deep_is_behind = run_counts["deep"] < fair_deep_runs
         running = Counter(_run_type(mix) for mix in self._running_mixes if mix.nemeses != CALM)
-        deep_is_behind = run_counts["deep"] * sum(SHARES.values()) < SHARES["deep"] * sum(run_counts.values())
-        other_running_runs = running.total() - running["deep"]
-        few_deep_are_running = other_running_runs > 2 * running["deep"]
+        few_deep_are_running = 3 * running["deep"] < running.total()
         if deep_is_behind and few_deep_are_running:
             return ["deep"]
 
         # A hunt cannot pass if a fault that the user named is never tried, so such a fault goes before pairs.
         may_run_pairs = self._has_calibrated and not any(map(self._space.is_asked, due_faults))
-        # Usually a pair run may start while there were fewer pair runs than broad runs. But after a run without a
-        # verdict, its faults may join no pair until they have had a verdict in a smaller run. Until then, the hunt
-        # makes at most one pair run.
-        has_inconclusive_fault = any(self._inconclusive_runs[fault] for fault in due_faults)
-        max_pair_runs = 1 if has_inconclusive_fault else run_counts["broad"]
+        if any(self._inconclusive_runs[fault] for fault in due_faults):
+            # The last run of an untried fault had no verdict. Such a fault may not join a pair until a smaller run
+            # has given it a verdict. Until then, the hunt makes at most one pair run.
+            max_pair_runs = 1
+        else:
+            max_pair_runs = run_counts["broad"]  # Pair runs and broad runs alternate.
         if may_run_pairs and run_counts["pairs"] < max_pair_runs:
             return ["pairs", "broad", "deep"]
         return ["broad", "deep"]
@@ -539,7 +545,8 @@ class Chooser:
         with_lasting_damage = [(fault, nodes) for fault, nodes in requested if does_of(fault).opt_in]
         if with_lasting_damage:
             return with_lasting_damage
-        # One broad run tries many named faults, so it goes before those that have a known finding.
+        # If some of the named faults may share a run, a broad run goes first, because it tries many of them at once.
+        # The faults that may not share a run, such as those with a known finding, get their own runs afterwards.
         mixable_faults = {fault for fault, _ in self._mixable(candidates)}
         if any(fault in mixable_faults for fault, _ in requested):
             return []
@@ -570,10 +577,13 @@ class Chooser:
 
     def _max_load_s(self, nodes: int, max_s: float) -> float:
         """Return the longest load, in seconds, allowed for a run that injects its faults one after another."""
-        # The limit is usually a little more than a run's budget. A slow system gets up to three budgets, so that it
-        # has room for five outages, and for a load that is worth the start of its cluster.
-        slow_s = min(3 * self._run_budget_s, max(5 * self._turn_s(nodes), self._worthwhile_s))
-        return min(max_s, max(min(3 * USUAL_S, 1.4 * self._run_budget_s), slow_s))
+        # The limit is usually a little more than a run's budget.
+        usual_limit_s = min(3 * USUAL_S, 1.4 * self._run_budget_s)
+        # A slow system needs room for five outages, and for a load that is worth the start of its cluster. It gets up
+        # to three budgets for that.
+        needed_s = max(5 * self._turn_s(nodes), self._worthwhile_s)
+        slow_limit_s = min(3 * self._run_budget_s, needed_s)
+        return min(max_s, max(usual_limit_s, slow_limit_s))
 
     def _length_of_turns_s(self, round_s: float, room_s: float) -> float:
         """Return the seconds of load needed to inject each fault three times, limited by the available time."""
@@ -597,12 +607,14 @@ class Chooser:
         # Every second pair run prefers pairs that crash a node while transactions commit.
         at_commits = bool(self._space.transactional) and self._runs_begun("pairs") % 2 == 0
         # Each pair run without a verdict halves the number of pairs.
-        max_turns = max(1, (2 * MOST_KINDS) >> self._inconclusive_runs[ALL_PAIRS])
+        halvings = self._inconclusive_runs[ALL_PAIRS]
+        max_turns = max(1, (2 * MOST_KINDS) >> halvings)
+
         # The names of the chosen pairs, and the time that it takes to inject each of them once.
         turns: list[str] = []
         round_s = 0.0
         for pair in self._pair_chooser.in_order(rng, pairs, nodes, weights, at_commits=at_commits):
-            # More are planned than are likely to fit, since the next run takes those that had no turn.
+            # Plan more pairs than are likely to fit. A pair that gets no turn is not lost, since a later run takes it.
             if round_s > _OVERBOOKING * room_s or len(turns) >= max_turns:
                 break
             turns.append(str(pair))
@@ -635,7 +647,8 @@ class Chooser:
             if pairs and 3 * self._turn_s(nodes) <= max_s:
                 pairs_by_nodes[nodes] = pairs
 
-        # Pairs on one node are quick, but say less than a fault that no cluster has met yet.
+        # Pairs on a single node are quick. But while a fault is still untried on a cluster of several nodes, trying it
+        # is more useful. So the single node waits, unless the user has named a pair that is still untried.
         has_due_fault = any(nodes > 1 and self._is_due(fault) for fault, nodes in self._mixable(candidates))
         if has_due_fault and not self._pair_chooser.has_asked_due:
             pairs_by_nodes.pop(1, None)
@@ -668,11 +681,12 @@ class Chooser:
         is_due = self._runs_begun("pairs") % IN_DOUBT_EVERY == 0 and not self._pair_chooser.has_asked_due
         if not (space.is_sharded and is_due and pair in pairs):
             return None
-        # Starting from no workload, this finds one with transactions over several keys, or "" if there is none.
+        # For an empty group, `_with_transactions` returns just a workload with transactions over several keys, or "".
         workload = self._with_transactions([], [Kill.name], nodes)
         if not workload:
             return None
-        # The run uses all of its time, but no more than IN_DOUBT_TURNS outages need.
+        # The run lasts as long as IN_DOUBT_TURNS outages need, if it has that much time. Passing all of the time as
+        # the length of one round makes `_length_of_turns_s` go up to this maximum.
         max_length_s = min(room_s, IN_DOUBT_TURNS * self._turn_s(nodes))
         length_s = self._length_of_turns_s(round_s=room_s, room_s=max_length_s)
         keys = SPREAD_KEYS if has_keys(workload) else None
@@ -698,8 +712,8 @@ class Chooser:
         if not mixable:
             return None
 
-        # While faults are untried, the run takes the node count of the first of them, and as many faults as it can.
-        # Later runs vary both.
+        # While some faults are untried, the run uses the node count of the first untried fault, and takes as many
+        # faults as it can. Once all are tried, the node count and the number of faults vary from run to run.
         node_counts_of_due_faults = [nodes for fault, nodes in mixable if self._is_due(fault)]
         if node_counts_of_due_faults:
             nodes = node_counts_of_due_faults[0]
@@ -751,16 +765,18 @@ class Chooser:
 
         def fits(group: Sequence[str], other: str) -> bool:
             """Tell whether the run has time for `other` beside the faults in `group`. Two faults always have time."""
-            # The system still serves during a light fault, so such a fault may fill the rest of the run.
+            # Outages may fill only a share of the run. The system still serves during a light fault, so such a fault
+            # may also use the rest.
             share = 1 if costs[other] == LIGHT else OUTAGE_SHARE
             needed_s = turn_s * sum(costs[fault] for fault in (*group, other))
-            return len(group) < max_faults and (needed_s <= share * room_s or len(group) < 2)
+            has_time = needed_s <= share * room_s or len(group) < 2
+            return len(group) < max_faults and has_time
 
         faults = self._fitting_group(sorted(costs, key=score, reverse=True), MOST_KINDS, fits)
         if faults[0] == favoured_fault:
             # The favoured fault is slow. It goes second, so that the best of the other faults need not wait for it.
             faults[:2] = reversed(faults[:2])
-        # Slow links stretch the phases of a commit across shards, and cost little time. So on shards they go first.
+        # On shards, the latency goes first. It costs little time, and it prolongs each phase of a commit across shards.
         has_latency = Latency.name in costs and not self._inconclusive_runs[Latency.name]
         if self._space.is_sharded and has_latency and not self._has_untried_requested_fault:
             faults = list(dict.fromkeys([Latency.name, *faults]))
@@ -801,13 +817,15 @@ class Chooser:
         # Long faults, which last STRETCH times as long as usual, are tried once, and after that in one of three runs
         # that allow them.
         may_be_long = not (at_points or has_one_workload or requested) and self._cost(fault, nodes) != LIGHT
-        is_long = may_be_long and (self._is_due(LONG_FAULTS) or rng.choice((True, False, False)))
+        wants_long = may_be_long and (self._is_due(LONG_FAULTS) or rng.choice((True, False, False)))
         has_time_for_long = STRETCH * min_length_s <= min(max_s, 2 * self._run_budget_s)
-        stretch = STRETCH if is_long and has_time_for_long else 1.0
+        stretch = STRETCH if wants_long and has_time_for_long else 1.0
 
         # Back to back, each fault starts as soon as the system serves again. That is the default. Long faults and
         # crash points follow an ordinary schedule instead, if the hunt has the time that such a schedule needs.
-        back_to_back = min_length_s > max_s or (stretch == 1 and not at_points)
+        prefers_schedule = stretch != 1 or at_points
+        has_time_for_schedule = min_length_s <= max_s
+        back_to_back = not (prefers_schedule and has_time_for_schedule)
         length_s = max(CALM_S, self._deep_length_s(rng, fault, nodes, max_s, stretch))
         if not back_to_back:
             length_s = max(length_s, stretch * min_length_s)
@@ -834,10 +852,12 @@ class Chooser:
             nodes_factor = ONE_NODE_AT_POINTS
         else:
             nodes_factor = ONE_NODE
-        # All faults at crash points form one family. This fault's own runs count in full, since they are in both
-        # terms. Other runs of its family, such as those on other node counts, count as the fraction KIN.
+        # A family is this fault on any node count, except that all faults at crash points form one family together.
+        own_runs = self._deep_runs[fault, nodes]
         family_runs = sum(runs for (other, _), runs in self._deep_runs.items() if _family(other) == family)
-        tries = (1 - KIN) * self._deep_runs[fault, nodes] + KIN * family_runs
+        # Each run of the family counts as the fraction KIN of a try. The fault's own runs are among them, and get the
+        # missing fraction too, so that they count in full.
+        tries = (1 - KIN) * own_runs + KIN * family_runs
         return nodes_factor * self._fault_weight(fault, nodes) / (1 + tries)
 
     def _with_load_variation(self, rng: Random, mix: Mix, max_s: float) -> Mix:
@@ -867,7 +887,10 @@ class Chooser:
             useful_shapes = [shape for shape in supported_shapes if shape != HOT_KEY]
 
         due_shapes = [shape for shape in useful_shapes if self._is_due(shape)]
-        chosen_shapes = due_shapes[:1] or [shape for shape in useful_shapes if rng.random() < SHAPE_SHARE]
+        if due_shapes:
+            chosen_shapes = [due_shapes[0]]
+        else:
+            chosen_shapes = [shape for shape in useful_shapes if rng.random() < SHAPE_SHARE]
         if HOT_KEY in chosen_shapes:
             varied_mix = fitted(replace(varied_mix, workload=hot_key_workload))
         return varied_mix.without(*(shape for shape in supported_shapes if shape not in chosen_shapes))
@@ -877,7 +900,7 @@ class Chooser:
         scores = self._workload_scores(mix.nemeses, mix.nodes)
         scores = {workload: score for workload, score in scores.items() if has_keys(workload)}
         takes_keys = scores and (mix.back_to_back or mix.nemeses == CALM) and self._space.has_worked
-        # A fault's first turn is for the workloads that suit it.
+        # A run with many keys replaces the workloads. A fault's first run must keep those that suit the fault.
         has_untried_fault = any(self._is_due(fault) for fault in mix.nemeses if fault != NO_FAULT)
         if not takes_keys or not self._keys_are_due(max_s) or has_untried_fault:
             return None
@@ -999,9 +1022,11 @@ class Chooser:
         for (name, _, failed_nodes), times in self._failures.items():
             if fault != NO_FAULT and self._name_in_findings[fault] in name.faults:
                 at_point = bool(name.place)
-                # A failure on another node count counts half, and the faults of a failure share the blame.
-                blame = (1 if failed_nodes == nodes or at_point else 0.5) / len(name.faults)
-                weight *= (FAILED_POINT if at_point else FAILED_FAULT) ** (times * blame)
+                # A failure on another node count counts only half, unless it happened at a crash point.
+                relevance = 1 if failed_nodes == nodes or at_point else 0.5
+                blame = relevance / len(name.faults)  # The faults of a failure share the blame.
+                penalty = FAILED_POINT if at_point else FAILED_FAULT
+                weight *= penalty ** (times * blame)
         return weight
 
     def _workload_scores(self, faults: Sequence[str], nodes: int) -> dict[str, float]:
@@ -1045,8 +1070,9 @@ class Chooser:
         min_score = FAILED_WORKLOAD * 2 * max(scores.values())
 
         def rank(workload: str) -> tuple[bool, bool, bool, bool, float]:
+            """Return a partly random sort key. The workload with the greatest key is chosen first."""
             is_due = self._is_due(workload)
-            # A user-defined workload runs alone, so it must lead.
+            # A user-defined workload cannot share a run, so it is chosen only if it ranks first.
             leads = workload == best_workload or (is_due and is_own(workload))
             jittered = scores[workload] * rng.uniform(1 - JITTER, 1 + JITTER)
             return workload in preferred, is_due and space.is_asked(workload), leads, is_due, jittered
@@ -1064,8 +1090,8 @@ class Chooser:
             key=rank,
             reverse=True,
         )
-        # `fits` already limits the group to `max_workloads`. The size given here is what `_fitting_group` halves after
-        # each run without a verdict: from 4 to 2, and then to 1.
+        # `_fitting_group` halves the maximum size after each run without a verdict. It starts from 4 instead of 3, so
+        # that the next sizes are 2 and 1. The group still never exceeds `max_workloads`, because `fits` checks that.
         group = self._fitting_group(ranked_workloads, MOST_WORKLOADS + 1, fits)
         return self._with_transactions(group, faults, nodes)
 

@@ -228,13 +228,14 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
     for outcome in outcomes:
         mix = outcome.attempt.mix
         case = f"run {outcome.attempt.number}"
-        # "dropped" means that the system could not run this mix. That does not count as a broken workload if the system
-        # has never served with this node count and kind of disk, but has served in a cluster at least as large. It may
-        # simply need more nodes, or a system call that our faulty disks lack.
+        # "dropped" means that the system could not run this mix. The workload is not always to blame: the system may
+        # simply need more nodes, or a system call that our faulty disks lack. We assume so if the system has never
+        # served with this node count and kind of disk, although it has served in a cluster at least as large.
         is_tolerated = (
             outcome.ending == "dropped" and mix.nodes <= max_nodes_served and not space.has_served(mix)
         )
         broke = outcome.broke and not is_tolerated
+        was_dropped_during_load = outcome.ending == "dropped" and outcome.reached == "load"
         culprit = "+".join(outcome.culprits) or mix.workload
         if outcome.is_judged:
             account.tried(RUNS, case)
@@ -242,7 +243,7 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
             # The machine may have caused this run's failure. The hunt cannot pass until a recheck has settled that.
             is_unresolved = outcome.suspect is not None and outcome.attempt.number not in rechecked_runs
             account.leave_out(RUNS, case, outcome.why, Effect.UNKNOWN if is_unresolved else Effect.INCOMPLETE)
-        elif broke or (outcome.ending, outcome.reached) == ("dropped", "load"):
+        elif broke or was_dropped_during_load:
             account.leave_out(RUNS, case, f"the workload {culprit} broke: {outcome.why}", Effect.UNKNOWN)
         elif outcome.ending == "unknown" and unknown_count >= passed_count:
             account.leave_out(

@@ -90,8 +90,9 @@ def follow_up(
             steps = sooner(steps)
             wanted_s /= 2
 
-        # The run also needs CALM_S without faults at its end, and its quiet time.
-        times = _repetitions(plan, steps, min(wanted_s, most_s - CALM_S - mix.quiet_s))
+        # Besides its faults, the run needs CALM_S without faults at its end, and its quiet time.
+        available_s = most_s - CALM_S - mix.quiet_s
+        times = _repetitions(plan, steps, min(wanted_s, available_s))
         mix = mix_for(options, mix, repeated(steps, times, _gap_s(plan)))
         first_run = case.first.attempt.number
         return Attempt(
@@ -109,7 +110,8 @@ def follow_up(
         for simpler_mix, simpler_faults in _simpler_versions(
             plan, mix, faults, case, others, options.include
         ):
-            # The plan is refused if the system supports a crash point's fault only at crash points.
+            # A version may replace a crash point with an ordinary fault that the system does not support. Planning it
+            # then raises PlanError, and the version is skipped.
             with contextlib.suppress(PlanError):
                 candidate = attempt("shrink", simpler_mix, simpler_faults)
                 conditions = _conditions(candidate)
@@ -127,7 +129,8 @@ def _may_shrink(case: Case, finished_runs: Sequence[Outcome], shrinks: Sequence[
     recurrences = sum(map(case.shows_in, finished_runs))
     budget = SHRINKS * recurrences / max(1, recurrences + case.repeats.count(False))
     if case.is_mixed or case.is_at_point:
-        # One guess comes before the first repeat, since it may change the finding's name.
+        # The finding's name has several faults or a crash point, and a smaller run may simplify that name. So one
+        # smaller run is allowed even before the failure has recurred.
         budget = max(1, budget)
     return shrinks_without_failure < budget and case.first.reached != "start"
 
@@ -162,7 +165,7 @@ def _repetitions(plan: Plan, steps: Sequence[Step], within_s: float) -> int:
         return 1
     once_s = steps[-1].at_s - steps[0].at_s + _gap_s(plan)
     if plan.back_to_back:
-        # The steps do not show a failover that a fault awaits within its inject, or that delays the next fault.
+        # Back to back, each fault may wait for a failover, which the times of its two steps do not show.
         once_s = max(once_s, len(steps) / 2 * USUAL_FAILOVER_S * plan.subject.pace)
     return 1 + max(0, int((within_s - steps[-1].at_s) / once_s))
 
@@ -353,7 +356,8 @@ def _without_crash_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
         ERROR: ("disk", "errors", {"of": "one", "times": 1}),
     }
     nemesis, target, options = ordinary_faults[effect]
-    # The option `pick` selects a node by a fraction from 0 to 1. The middle of the hit node's range selects it again.
+    # The option `pick` selects a node by a fraction from 0 to 1, of which each node has an equal range. Take the middle
+    # of the hit node's range. For example, 0.5 selects the second of three nodes.
     pick = round((hit_index + 0.5) / len(nodes), 3)
     ordinary_inject = replace(inject, nemesis=nemesis, target=target, options={"pick": pick, **options})
     return ordinary_inject, replace(ordinary_inject, at_s=heal.at_s, action="heal")

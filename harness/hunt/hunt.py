@@ -112,7 +112,8 @@ class Hunt:
         """
         failed_runs = [outcome for outcome in self.outcomes if outcome.failure]
         never_started = all(outcome.reached == "start" for outcome in self.outcomes)
-        # A failure at the start has a `why` if a node ended in order, which a wrong setting may cause.
+        # A failure at the start has a `why` if the nodes exited by themselves, and not by a signal. A wrong setting
+        # may cause that.
         may_be_misconfigured = never_started and all(outcome.why for outcome in failed_runs)
         return self._space.has_worked or (bool(failed_runs) and not may_be_misconfigured)
 
@@ -310,12 +311,14 @@ class Hunt:
             if len(false_starts) >= FALSE_STARTS:
                 return None
 
-        # The overhead is the time that a run takes beyond its load. Assume the usual overhead first. If no run fits
-        # then, assume the smallest one seen: should that run be cut short, no other could have used its time anyway.
+        # A run's overhead is the time that it takes beyond its load. The load gets the time left minus the overhead,
+        # which must be estimated. The estimates are tried in order, until a run fits.
+        # The second estimate is the smallest overhead seen so far. With it, the hunt's end may cut the run short. That
+        # wastes nothing, because no other run would have fitted into this time.
         smallest_overhead_s = self._overheads_s[0]
         assumed_overheads_s = [self._overhead_s, smallest_overhead_s]
-        # A slow first start must not end a hunt that has tried no fault, and has a good part of its time left.
-        # Such a hunt makes one more run, whose load gets half of the time left.
+        # If the first start was slow, both estimates may be too high. That must not end a hunt which has tried no fault
+        # and has a good part of its time left. Such a hunt makes one more run, whose load gets half of the time left.
         is_early = not self.running and self.spent_s < EARLY * self.options.time_s
         if is_early and not any(outcome.faults for outcome in self.outcomes):
             assumed_overheads_s.append(self._left_s / 2)
@@ -347,9 +350,10 @@ class Hunt:
         # `nodes[0]` is the usual node count. A smaller cluster may have failed to start because its nodes waited for
         # missing peers. So a dropped run points to the machine only if it had at least the usual count.
         gave_up = outcome.ending == "dropped" and attempt.mix.nodes >= self._space.nodes[0]
+        failed_to_start = outcome.reached == "start" and (outcome.ending == "no" or gave_up)
         if may_be_stall:
             set_aside(outcome, STALLED)
-        elif is_crowded and outcome.reached == "start" and (outcome.ending == "no" or gave_up):
+        elif is_crowded and failed_to_start:
             set_aside(outcome, "it started beside other clusters")
 
     def _back_off(self, outcome: Outcome) -> None:
@@ -412,12 +416,15 @@ class Hunt:
             if attempt is None:
                 continue
             cost_s = _planned_s(attempt.mix) + overhead_s
-            if cost_s <= self._left_s:
-                # Only the most urgent finding that fits is considered. With --all, it must stay within the share of the
-                # follow-ups. Without --all the search is over, and follow-ups may use all of the time.
-                share = FOLLOW_UP_SHARE if _is_urgent(case) else FOLLOW_UP_SHARE / 2
-                is_within_share = follow_ups_s + cost_s <= share * (total_s + cost_s)
-                return attempt if is_within_share or not self.options.all else None
+            if cost_s > self._left_s:
+                continue
+
+            # This is the most urgent finding whose run fits into the time left. No other finding is considered.
+            if not self.options.all:
+                return attempt  # The search is over, so follow-ups may use all of the time.
+            share = FOLLOW_UP_SHARE if _is_urgent(case) else FOLLOW_UP_SHARE / 2
+            is_within_share = follow_ups_s + cost_s <= share * (total_s + cost_s)
+            return attempt if is_within_share else None
         return None
 
     def _learn(self, outcome: Outcome) -> None:

@@ -96,9 +96,10 @@ def carry_out(job: Job) -> JobResult:
             passing_sigquit_to(process.pid),
         ):
             in_time = _wait(process, began_s + job.within_s)
-            # A run that is out of time gets Ctrl-C. It is stuck if it has to be terminated after that.
-            ended_by_itself = in_time or _interrupt(process)
-            is_stuck = not ended_by_itself
+            is_stuck = False
+            if not in_time:
+                # A run that is out of time gets Ctrl-C. It is stuck if it has to be terminated after that.
+                is_stuck = not _interrupt(process)
 
         reply.seek(0)
         archive.seek(0)
@@ -110,7 +111,8 @@ def carry_out(job: Job) -> JobResult:
                 why = f"the run was not judged within {JUDGED_WITHIN_S:.0f} s after its time was up"
             else:
                 why = _describe_exit(process.returncode, output)
-            # A run catches Ctrl-C once it has begun. So a process that died of it was still starting, not broken.
+            # Once a run has begun, it catches Ctrl-C and replies. So if Ctrl-C ended the process, the run had not
+            # begun yet, and nothing is broken.
             had_not_begun = not in_time and process.returncode in (-signal.SIGINT, 128 + signal.SIGINT)
             outcome = Outcome(job.attempt, "unknown", words.visible(why), "start", broke=not had_not_begun)
 

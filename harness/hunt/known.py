@@ -28,7 +28,8 @@ def record_failures(
 
     outcome.ending = "no" if new_failures or new_suspects else "excluded"
     outcome.doubted = bool(new_suspects) and not new_failures
-    # The run's main failure is the first of the most serious group. The other three fields hold the remaining ones.
+    # The run's main failure is the first of the most serious group. The remaining failures of the three groups go into
+    # `further`, `known` and `suspects`.
     most_serious_group = new_failures or new_suspects or known_failures
     outcome.failure = most_serious_group[0]
     outcome.further = tuple(new_failures[1:])

@@ -84,7 +84,8 @@ class PairChooser:
         classes = {fault: (frozenset(does.harms), takes_away(does)) for fault, does in effects.items()}
         groups, tries = self._group_pairs(nodes, classes)
 
-        # The lowest draw wins, and high weights make a low draw likely. The tiny addend keeps the rate above zero.
+        # Among pairs that were tried equally often, the one with the lowest random number goes first. High weights make
+        # a low number likely. `expovariate` cannot take 0, so a tiny amount is added to the weight.
         tie_breakers = {
             pair: rng.expovariate(weights[pair.first] * weights[pair.second] + 1e-9) for pair in pairs
         }
@@ -118,12 +119,11 @@ class PairChooser:
             chosen = min(preferred or remaining, key=sort_key)
             yield chosen
             tries.update(groups[chosen])
+            remaining = [pair for pair in remaining if pair != chosen]
             # Other variants of the same two faults stay only if the user has named them.
+            chosen_faults = groups[chosen].faults
             remaining = [
-                pair
-                for pair in remaining
-                if pair != chosen
-                and (pair in requested_pairs or groups[pair].faults != groups[chosen].faults)
+                pair for pair in remaining if pair in requested_pairs or groups[pair].faults != chosen_faults
             ]
 
     def _group_pairs(
@@ -163,7 +163,7 @@ def _draw_class_ranks(
     rng: Random, classes: Mapping[str, Hashable], effects: Mapping[str, Does], *, at_commits: bool
 ) -> dict[Hashable, float]:
     """Return {class of fault: a random rank}. The lowest rank goes first, and a high weight makes a low rank likely."""
-    # A class gets the highest weight among its faults, since that is assigned last.
+    # Each class gets the highest weight among its faults. In this order, a heavier fault overwrites a lighter one.
     lightest_first = sorted(effects, key=lambda fault: effects[fault].hunt_weight)
     class_weights = {classes[fault]: effects[fault].hunt_weight for fault in lightest_first}
     ranks = {fault_class: rng.expovariate(weight**4 + 1e-9) for fault_class, weight in class_weights.items()}

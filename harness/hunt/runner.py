@@ -63,7 +63,8 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
         threading.Timer(job.start_s, _expect_operations, (runs, gave_up)).start()
 
     try:
-        # The system is loaded once, here. Marking it as loadable keeps the run in this process, which has its objects.
+        # Load the system once, and pass it to the plan as an object. A run with such an object stays in this process.
+        # It is marked as loadable, because a command can still load it again by its name.
         system = Reference(job.options.system)
         system.thing = load_system(job.options.system)
         system.loadable = True
@@ -86,9 +87,10 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
         # If an interrupt came while another error was handled, that error is the one to report.
         if isinstance(raised, KeyboardInterrupt) and raised.__cause__:
             error = raised.__cause__
-        error_message = (
-            f"the nodes did not serve within {job.start_s:.0f} s" if gave_up.is_set() else _one_line(error)
-        )
+        if gave_up.is_set():
+            error_message = f"the nodes did not serve within {job.start_s:.0f} s"
+        else:
+            error_message = _one_line(error)
 
     # The run has ended. A late interrupt must not keep its result from being reported.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -142,7 +144,8 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
     outcome = Outcome(attempt, run.validity.value, reached="rehearsal" if run.history.ops else "start")
     outcome.misspelled = tuple(metadata.get("misspelled", ()))
     outcome.stall_s = stall_s(run.history)
-    # Find the workloads to blame for an early end: two that share their data, or else the one that was being rehearsed.
+    # Find the workloads to blame for an early end. These are the workloads that turned out to share their data, or else
+    # the workload that was being rehearsed.
     culprits = metadata.get("shared_data") or [metadata.get("rehearsing", "")]
     outcome.culprits = tuple(workload for workload in culprits if workload in attempt.mix.workloads)
     if "load" in metadata.get("phases", ()):
@@ -183,7 +186,7 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
 def _record_coverage(outcome: Outcome, run: Run) -> None:
     """Store in the outcome what a run that reached its load has tested: faults, pairs, crash points and so on."""
     metadata = run.history.facts
-    # The hunt and the history may name a fault differently. These pairs are (the hunt's name, the history's name).
+    # The hunt and the history may name a fault differently. Each item is (the hunt's name, the history's name).
     names = list(zip(outcome.attempt.mix.nemeses, metadata.get("nemeses", ()), strict=False))
     proven_faults = [fault.word for fault in run.history.faults() if fault.took_effect]
     unproven_faults = metadata.get("back_to_back", {}).get("unproven", ())

@@ -24,9 +24,10 @@ class Sources(Struct, frozen=True):
     def place(self, scratch: Path) -> Path:
         """Return the working directory for a run. If this machine lacks the hunt's files, copy them to `scratch`."""
         files = {Path(name): content for name, content in self.files.items()}
-        if os.access(self.directory, os.X_OK) and all(
+        has_same_files = os.access(self.directory, os.X_OK) and all(
             os.access(file, os.R_OK) and file.read_bytes() == content for file, content in files.items()
-        ):
+        )
+        if has_same_files:
             return Path(self.directory)
         for file, content in files.items():
             copy = scratch / file.relative_to("/")

@@ -300,6 +300,7 @@ class Space:
         """
         mix = outcome.attempt.mix
         parts = self._parts(mix)
+        # A failure before the load is treated like a dropped run, unless this combination has worked before.
         fails_early = outcome.failure is not None and outcome.reached != "load" and not self.is_proven(mix)
         if outcome.ending == "dropped" or fails_early:
             # Decide which workloads are to blame. If the cluster did not start, and has never served any workload with
@@ -313,7 +314,8 @@ class Space:
                 return
             why = outcome.failure.name if outcome.failure else outcome.why
             # The failed combination consists of the run's node count and disks, and only the suspected workloads.
-            self._failed_parts[parts.difference(mix.workloads).union(suspects)] = f"dropped: {why}"
+            nodes_and_disks = parts.difference(mix.workloads)
+            self._failed_parts[nodes_and_disks.union(suspects)] = f"dropped: {why}"
         elif outcome.reached == "load":
             self._working_parts.add(parts)
         self._blame()
@@ -334,7 +336,7 @@ class Space:
                 unproven_parts = frozenset(part for part in parts if not self._has_worked(frozenset([part])))
                 reasons[unproven_parts or parts] = why
 
-        # Keep only the smallest sets, since each also excludes the sets that contain it.
+        # A mix is excluded if it contains any dropped set of parts. So a set that contains a smaller one is not needed.
         self._dropped_parts = {parts for parts in reasons if not any(other < parts for other in reasons)}
         self.left_out |= {
             _joined(parts): why for parts, why in reasons.items() if parts in self._dropped_parts
@@ -406,7 +408,7 @@ class Space:
                 continue
             if _exclusion_names(name) & set(self.options.without):
                 self.left_out[name] = _WITHOUT
-            # --include overrides `not_promised`.
+            # A fault that the system does not promise to survive is left out too, unless --include names it.
             elif _exclusion_names(name) & (unpromised - set(self.options.include)):
                 self.left_out[name] = _UNPROMISED
             elif does_of(name).opt_in:
@@ -463,6 +465,7 @@ class Space:
         choices_before = len(self.alone)
         refusals: dict[str, PlanError] = {}
         for nodes in self.nodes:
+            # Try the fault without an aim first, and then aimed at each role. A user-defined fault is never aimed here.
             roles = () if is_own(fault) else dict.fromkeys(self.system.layout(nodes).roles.values())
             for name in (fault, *(f"{fault}:{role}" for role in roles)):
                 try:
@@ -497,11 +500,12 @@ def _exclusion_names(name: str) -> set[str]:
     if name not in NEMESES:
         return {name, name_of(name)}
     needs = NEMESES[name].needs
-    # A fault includes a kill or a partition if it needs the same capabilities, except that a stop includes neither.
-    names = {name, *harms([name]), *(mixer for mixer in having("mixes") if name.startswith(mixer))}
-    return names | {
-        nemesis.name for nemesis in (Kill, Partition) if nemesis.needs <= needs and name != Stop.name
-    }
+    names = {name, *harms([name])}
+    names.update(mixer for mixer in having("mixes") if name.startswith(mixer))
+    # A fault includes a kill or a partition if it needs all of their capabilities. Only a stop never does.
+    if name != Stop.name:
+        names.update(nemesis.name for nemesis in (Kill, Partition) if nemesis.needs <= needs)
+    return names
 
 
 def _flag_for(name: str) -> str:

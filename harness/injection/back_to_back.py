@@ -235,8 +235,10 @@ class BackToBack(Injector):
                     # Blame the system only if it had time for an election. Otherwise, the run is just out of time.
                     return "unserved" if timeout_s > self._election_timeout_s else "time"
 
-                # The run's first fault always begins. After a later one is skipped, a shorter one may still fit.
-                if self._attempted_kinds and now_s() + self._expected_s(name) + CALM_AT_END_S > until_s:
+                # Skip a fault that would end too late, unless it is the run's first fault. The round goes on, because
+                # a shorter fault may still fit.
+                is_first_fault = not self._attempted_kinds
+                if not is_first_fault and now_s() + self._expected_s(name) + CALM_AT_END_S > until_s:
                     is_out_of_time = True
                     continue
 
@@ -268,9 +270,13 @@ class BackToBack(Injector):
         started_s = now_s()
         proven_before = self._proven.total()
         await self._take_turn(faults, APPROACH_S)
-        # The drawn length differs from turn to turn, so it is left out of the estimate for the next one.
-        self._last_duration_s[name] = now_s() - started_s - max(fault.least_s for fault in faults)
-        return self._proven.total() - proven_before >= len(faults)
+
+        # Remember how long this turn took, to estimate the next turn with this name. Each turn draws a new length for
+        # its faults, so only the time beyond the drawn length is kept.
+        drawn_length_s = max(fault.least_s for fault in faults)
+        self._last_duration_s[name] = now_s() - started_s - drawn_length_s
+        newly_proven = self._proven.total() - proven_before
+        return newly_proven >= len(faults)
 
     def _turn_count(self, name: str) -> int:
         """Return how many turns in a row a fault or pair gets.
@@ -391,7 +397,7 @@ class BackToBack(Injector):
             candidates = common_nodes
         target, is_leader = await self._choose_node(first.inject, candidates, _name_of_turn([first, second]))
 
-        # The task group is the outer block, so that the first fault can be healed while the second is still running.
+        # The task group is the outer `with`, so that the first fault can be healed while the second is still running.
         # That is needed if the first fault blocks the second, for example a partition that blocks a restart.
         async with asyncio.TaskGroup() as group:
             async with self._fault_active(first, approach_s, target, leads=is_leader) as evidence:
@@ -456,9 +462,9 @@ class BackToBack(Injector):
             }
         )
 
-        # If the step was drawn for all nodes, drop the single target and let it hit them all. That includes the target,
-        # and some data loss shows only if no node is spared. Do not do so if either fault is "fragile", which means
-        # that it may cost a node data that the node has acknowledged.
+        # If the step was drawn for all nodes, let it hit them all instead of only the target, because some data loss
+        # shows only if no node is spared. But keep the single target if either fault is "fragile", which means that
+        # the fault may destroy data that a node has acknowledged.
         may_hit_all = follows.on == SAME or self._ends_all_shards(first, step)
         hits_all = may_hit_all and step.target == "all" and step.nemesis not in self._adaptive
         if hits_all and not is_fragile(self._nemesis(first.nemesis), nemesis):
@@ -538,7 +544,7 @@ class BackToBack(Injector):
         self._record_steps(step, LINGER_S)
 
         # Inject the fault. `effects` lists the links that are cut and the nodes that are silenced, such as by a kill or
-        # a pause. Whatever it gains during the injection is the work of this fault.
+        # a pause. Comparing these lists before and after the injection shows what this fault has done.
         adaptive = self._adaptive.get(step.nemesis)
         effects = in_force(self._cluster)
         cut_count_before = len(effects.cut)
@@ -557,16 +563,20 @@ class BackToBack(Injector):
             step, max_hold_s = adaptive.resolved(self._cluster, step, evidence)
             self._active_faults[step.number] = step
 
-        # Hold it until it has had its effect, the `with` block has ended, and its drawn length has passed.
+        # Keep the fault active until it has had its effect, the caller's `with` block has ended, and its drawn length
+        # has passed.
         injected_s = now_s()
         is_injected = not self.stuck and step.number not in self._inject_errors
         try:
             if is_injected:
                 separates_nodes = any(CLIENT not in link for link in effects.cut[cut_count_before:])
                 newly_silenced = dict(effects.silenced.items() - silenced_before)
-                await self._hold(step, newly_silenced, evidence.nodes if separates_nodes else (), max_hold_s)
+                partitioned_nodes = evidence.nodes if separates_nodes else ()
+                await self._hold(step, newly_silenced, partitioned_nodes, max_hold_s)
             yield evidence
-            left_s = injected_s + min(turn.least_s, max_hold_s) - now_s() if is_injected else 0.0
+            left_s = 0.0
+            if is_injected:
+                left_s = injected_s + min(turn.least_s, max_hold_s) - now_s()
             await asyncio.sleep(max(0.0, left_s))
         finally:
             heal_step = self._record_steps(step, now_s() - injected_s)
@@ -665,7 +675,8 @@ class BackToBack(Injector):
                     await self._wait_until_served(math.inf)
         effect_at_s = now_s() if hit_nodes else started_s
 
-        # If this fault and an earlier one together have taken all shards away, clients can see nothing more.
+        # The fault usually lingers after its effect, so that clients can see what it has broken. That is pointless if
+        # this fault and an earlier one together have taken all shards away.
         has_earlier_fault = hit_nodes < self._unavailable_nodes
         is_every_node_unavailable = self._unavailable_nodes == set(self._cluster.nodes)
         took_last_shards = not self._has_replicas and has_earlier_fault and is_every_node_unavailable

@@ -65,6 +65,7 @@ class Background:
             started_s = now_s()
             if not self._injector.needs_quiet and await self._act(name):
                 shortest_s[name] = min(now_s() - started_s, shortest_s.get(name, float("inf")))
+
             # Rest for a random gap plus a multiple of the action's duration, so that a slow action runs less often.
             await self._wait(now_s() + self._rng.uniform(*GAP_S) + REST * shortest_s.get(name, 0), stop)
 
@@ -95,11 +96,12 @@ class Background:
         """
 
         def is_due() -> bool:
-            has_served = self._recorder.counts["ok"] > self._successes_after_last_action or bool(
-                self._recorder.faults
-            )
+            if stop.is_set():
+                return True
             is_time = now_s() >= due_s or bool(self._injector.next_to_restart)
-            return stop.is_set() or (is_time and has_served and not self._injector.needs_quiet)
+            has_served = self._recorder.counts["ok"] > self._successes_after_last_action
+            is_fault_active = bool(self._recorder.faults)
+            return is_time and (has_served or is_fault_active) and not self._injector.needs_quiet
 
         await until(is_due, float("inf"), POLL_S, what="the next maintenance to be due")
 

@@ -167,8 +167,10 @@ class Injector:
         If a fault waits for a state that never comes, it counts as a fault without effect.
         """
         injected: dict[int, tuple[Step, float]] = {}  # {number: (inject step, when it was done)}
-        # A replay of adaptive steps takes as long as it needs, so it skips nothing for lack of time.
-        has_deadline = self._has_series or not self._adaptive
+        # A schedule that has single adaptive faults and no series replays an earlier run. Such a replay takes as long
+        # as it needs, so it skips no fault for lack of time.
+        is_adaptive_replay = bool(self._adaptive) and not self._has_series
+        has_deadline = not is_adaptive_replay
         for step in steps:
             if step.action == "inject":
                 await self._sleep_until(start_s + step.at_s)
@@ -216,11 +218,9 @@ class Injector:
                 until_s = start_s + heal.at_s
                 # Inject the faults of the series one by one, each after clients are served again, until time is up.
                 for step in self._adaptive[inject.nemesis].series(self._cluster, inject):
-                    if (
-                        self.stuck
-                        or now_s() >= until_s
-                        or not await self._wait_until_served(until_s - now_s())
-                    ):
+                    if self.stuck or now_s() >= until_s:
+                        break
+                    if not await self._wait_until_served(until_s - now_s()):
                         break
                     numbered_step = replace(step, number=next(self._step_numbers), when="")
                     await self._run_adaptive_fault(numbered_step, heal, start_s, until_s)
@@ -242,9 +242,10 @@ class Injector:
             while any(map(self._hits_processes, self._active_faults.values())):
                 await asyncio.sleep(POLL_S)
             at_s = round(now_s() - start_s, 3)
-            if self.stuck or not await nemesis.approach(
-                self._cluster, step, self._wait_until_served, until_s - now_s()
-            ):
+            if self.stuck:
+                return
+            # `approach` waits for the moment to inject the fault, and returns False if that moment never comes.
+            if not await nemesis.approach(self._cluster, step, self._wait_until_served, until_s - now_s()):
                 return
 
             # Only the injection shows what the fault really was, such as the point at which the node crashed.

@@ -147,8 +147,8 @@ def _follow(path: Path, *, fail_fast: bool) -> None:
         next_check_s = 0.0
         while not complete.is_set():
             # Read the next block. If there was none, or less than a block is left, give the history time to grow.
-            has_caught_up = not scan.advance() or scan.bytes + BLOCK_BYTES > (path / HISTORY).stat().st_size
-            if has_caught_up:
+            has_advanced = scan.advance()
+            if not has_advanced or scan.bytes + BLOCK_BYTES > (path / HISTORY).stat().st_size:
                 complete.wait(POLL_S)
 
             if is_judging and time.monotonic() >= next_check_s:
@@ -157,7 +157,8 @@ def _follow(path: Path, *, fail_fast: bool) -> None:
                     os.write(_STDOUT, b"\n")
                     is_judging = False
                 # Wait in proportion to the cost of this check, so that checks take only a fixed share of the time.
-                next_check_s = time.monotonic() + (time.process_time() - cpu_before_s) / _JUDGING_SHARE
+                cost_s = time.process_time() - cpu_before_s
+                next_check_s = time.monotonic() + cost_s / _JUDGING_SHARE
 
     RunDirectory(path).write_digest(until_complete)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any, cast
+from typing import Any
 
 from crosswind._bugs import FAILED_CHECKER, InternalError
 from crosswind._stored_texts import CRASHED
@@ -72,7 +72,10 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
             for verdict in verdicts
             if verdict.checker not in optional_checkers or verdict.valid is not Validity.VACUOUS
         ]
-    verdicts += _verdicts_of_parts(run, options) if parts else model_verdicts(run, **options)
+    if parts:
+        verdicts += _verdicts_of_parts(run, options)
+    else:
+        verdicts += model_verdicts(run, **options)
     verdicts += _stored_user_verdicts(run)
 
     # A run that did not go as planned must not pass.
@@ -235,9 +238,9 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
     ended_before_final_reads = _crash_of(run.meta) and "final_reads" not in run.history.facts
     if ended_before_final_reads and not options.get("linearizable"):
         return [_without_anomalies(verdict, _NEED_FINAL_READS.get(model, ()))]
-    # Under a weak consistency model the checker may pass although commits were lost, so report those separately.
     if verdict.valid is Validity.NO:
         return [verdict]
+    # Under a weak consistency model the checker may pass although commits were lost, so report those separately.
     return [verdict, *lost_commits(run.history)]
 
 
@@ -248,8 +251,8 @@ def _without_anomalies(verdict: Verdict, kinds: Collection[str]) -> Verdict:
     if not removed:
         return verdict
 
-    # A verdict lists only its first anomalies, but its evidence counts all. It must stay "no" if it has anomalies of
-    # other kinds that it does not list.
+    # A verdict lists only its first anomalies, but its evidence counts all of them. So even if no listed anomaly
+    # remains, there may be unlisted ones of other kinds. The verdict must then stay "no".
     if not remaining:
         counted_kinds = verdict.evidence.get("anomalies", ())
         if any(kind not in kinds for kind in counted_kinds):
@@ -293,10 +296,10 @@ def _model_options(run: Run, model: str, given: dict[str, Any]) -> dict[str, Any
 
     may_redeliver = given.get("at_least_once") or facts.get("delivery") == "at-least-once"
     if may_redeliver and "at_least_once" in accepted_options:
-        # At-least-once delivery allows duplicates. Only `auto_ack` lets a crashed dequeue excuse a loss, and here it
-        # counts only if the user has asked for it.
+        # At-least-once delivery allows duplicates, but no loss. With the option `auto_ack`, a lost element is tolerated
+        # if a dequeue crashed. So `auto_ack` must stay in force only if the user has asked for it.
         if given.get("auto_ack"):
-            # This option allows duplicates, and leaves the user's `auto_ack` in force.
+            # `at_least_once` allows duplicates, and leaves `auto_ack` as it is.
             options["at_least_once"] = True
         else:
             # `delivery` sets `at_least_once` too, but also turns off an `auto_ack` from the workload's own options.
@@ -312,8 +315,10 @@ def _check(name: str, checker: Checker, history: History, *, raise_history_error
     # A long history was already judged when its digest was written.
     stored_verdict = history.ops.digest.verdict if isinstance(history.ops, StoredOps) else None
     try:
-        is_already_judged = stored_verdict is not None and stored_verdict.checker == name
-        verdict = cast(Verdict, stored_verdict) if is_already_judged else checker(history)
+        if stored_verdict is not None and stored_verdict.checker == name:
+            verdict = stored_verdict
+        else:
+            verdict = checker(history)
         return with_refused_cas(verdict, history) if name == LINEARIZABILITY else verdict
     except HistoryError as error:
         if raise_history_errors:

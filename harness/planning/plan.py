@@ -222,7 +222,8 @@ class Plan:
             pair = Pair.parse(turn)
             if not pair or ways(pair, faults, roles):
                 continue
-            # No placement works. If the user chose none, explain why the second fault cannot hit the other nodes.
+            # The pair cannot run. If the user did not say which node the second fault hits (`on`), let the error
+            # explain why it cannot hit the other nodes.
             can_hit_others = len(roles) > 1 and is_aimed(faults[Aimed.parse(pair.second).name])
             if not pair.on and can_hit_others:
                 pair = pair._replace(on=OTHERS)
@@ -248,7 +249,7 @@ class Plan:
             raise PlanError.about(
                 option, "two faults have the same name; give each a different attribute `name`"
             )
-        # `fault_words` has each fault's name with its aim, such as "kill:api". A smaller set means a duplicate.
+        # No fault may be named twice. `fault_words` has each fault's name with its aim, such as "kill:api".
         if not self.nemeses or len(self.nemeses) != len(set(self.fault_words)):
             raise PlanError.about(option, "name one nemesis or several different ones")
         if "none" in self.nemeses and len(self.nemeses) > 1:
@@ -559,10 +560,9 @@ class Plan:
             if option.name in fields_without_flag or not option.compare:
                 continue
             value = schedule if option.name == "schedule" else getattr(self, option.name)
-            is_implied = (option.name == "nodes" and value == NODES) or (
-                option.name == "network" and self.ssh
-            )
-            if is_implied:
+            if option.name == "nodes" and value == NODES:
+                continue
+            if option.name == "network" and self.ssh:  # --ssh already implies the network.
                 continue
             is_switch = option.default is False
             if is_switch:
@@ -708,9 +708,8 @@ def _argument(field: str, value: Any) -> str:
     """Return the command-line argument that sets a field of a plan, such as "--time-limit=30"."""
     name = _option_name(field)
     if name == "consistency" and "," in value:
-        name = (
-            "consistency-models"  # With --consistency, each model after a comma would get a run of its own.
-        )
+        # With --consistency, each model after a comma would get a run of its own.
+        name = "consistency-models"
     if name == "rate" and value == MAX_RATE:
         return f"{flag(name)}=max"
     return f"{flag(name)}={_format_value(value)}"

@@ -42,8 +42,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     Without Crosswind, pytest would reject that flag. Crosswind must not silently treat it as its own flag.
     """
     sharing.give_way(config._parser)
-    # `_REWRITTEN` has the flags that were taken as Crosswind's. `FLAGS` has those that have turned out to be the
-    # project's, each with the longer flag that Crosswind uses instead. A flag in both was taken by mistake.
+    # `_REWRITTEN` lists the flags on the command line that Crosswind has treated as its own. `FLAGS` lists the flags
+    # that have turned out to belong to the project. So Crosswind has taken a flag by mistake if it is in both.
     clashing = [name for name in config.stash.get(_REWRITTEN, []) if name in FLAGS]
     if not clashing or given(config):
         return

@@ -113,7 +113,8 @@ def abreast(lines: list[str], width: int) -> str:
 def _shortened(line: str, width: int) -> str:
     """Shorten a line to the width: drop the counts, then the run's name, then the rate. Leader and faults go last."""
     parts = line.split(DOT)
-    for index in (-1, 0, -1):  # The counts are last and the name is first. After that, the rate is last.
+    # The counts are the last part, and the name is the first. Once the counts are gone, the rate is the last part.
+    for index in (-1, 0, -1):
         if len(DOT.join(parts)) > width and len(parts) > 1:
             del parts[index]
     line = DOT.join(parts)

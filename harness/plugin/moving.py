@@ -83,7 +83,7 @@ class Outside:
         report.nodeid = outside_report.nodeid
         report.when = "call"
         report.duration = outside_report.duration
-        # JSON has turned the location and reason of a skip into a list.
+        # pytest expects the location and reason of a skip as a tuple, but JSON has turned them into a list.
         if isinstance(report.longrepr, list):
             report.longrepr = tuple(report.longrepr)
         item.user_properties[:] = report.user_properties

@@ -63,7 +63,7 @@ class RunSession:
         self._progress_folder = Path(
             self._worker_input["crosswind_live"] if self._worker_input else _temporary(config)
         )
-        # Carry over the runs that failed in the last session. Each stays on the list for `--lf` until it has passed.
+        # A run that failed in the last session stays on the list for `--lf` until it has passed.
         self._failed_plans = {
             name: plan for name, plan in self._named_plans() if plan.to_json() in failed_before(config)
         }
@@ -75,7 +75,7 @@ class RunSession:
         self._log_to_terminal()
 
     def _log_to_terminal(self) -> None:
-        """Let the answer to SIGQUIT, and the log of `crosswind run -v`, pass pytest's capture of stderr."""
+        """Send the report after SIGQUIT, and the log of `crosswind run -v`, to the real stderr, uncaptured."""
         resources = contextlib.ExitStack()
         self._config.add_cleanup(resources.close)
         # pytest captures nothing while it configures plugins, so file descriptor 2 is still the real stderr.
@@ -101,6 +101,7 @@ class RunSession:
             project_tests = [node for node in failed_tests if not str(node).startswith(f"{NODE}::")]
         else:
             project_tests = config.args if config.args_source is pytest.Config.ArgsSource.ARGS else []
+            # Select only the tests that are marked as runs, unless the command line has its own `-m`.
             if not any(str(argument).startswith("-m") for argument in config.invocation_params.args):
                 config.option.markexpr = MARK
         if not project_tests:
@@ -257,7 +258,8 @@ class RunItem(pytest.Item):
         except KeyboardInterrupt:
             report = RUNS / LATEST / "report.html"
             pytest.exit(f"interrupted; the report so far: {report}", pytest.ExitCode.INTERRUPTED)
-        except Exception as error:  # It has ended the run of a user's system. The run is saved.
+        except Exception as error:
+            # Any other error has ended the run of a user's system early. That run is already saved.
             self._error = error
             raise pytest.fail.Exception(hide(_format_user_error(error)), pytrace=False) from None
         finally:

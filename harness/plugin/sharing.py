@@ -92,9 +92,10 @@ def _test_files(config: pytest.Config) -> Iterator[Path]:
         for folder, subfolders, files in os.walk(path):
             # os.walk enters only the subfolders that stay in this list.
             is_virtualenv = "pyvenv.cfg" in files
-            subfolders[:] = (
-                [] if is_virtualenv else [name for name in subfolders if not _matches(name, ignored_folders)]
-            )
+            if is_virtualenv:
+                subfolders.clear()
+            else:
+                subfolders[:] = [name for name in subfolders if not _matches(name, ignored_folders)]
             yield from (Path(folder, file) for file in files if _matches(file, file_patterns))
 
 

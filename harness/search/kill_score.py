@@ -165,6 +165,7 @@ def _clients(mutant_score: Score) -> str:
     successful_searches = [search for search in mutant_score.clients if search.found]
     if not mutant_score.seen_by_clients:
         seeds_tried = sum(search.seeds for search in mutant_score.clients)
+        # `unseen` explains why clients cannot see this bug.
         reason = f": {mutant_score.mutant.unseen}" if mutant_score.mutant.unseen else ""
         return f"not in {seeds_tried} seeds{reason}" if seeds_tried else ""
     seeds = statistics.median(search.seeds for search in successful_searches)

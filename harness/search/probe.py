@@ -256,9 +256,12 @@ def _why_vacuous(trial: Trial) -> str:
             return "no job succeeded, or no fault met a running task"
     if not trial.schedule:
         return "" if trial.plan.nemeses == ("none",) else "no fault was drawn"
-    effects = (
-        op.value.get("took_effect")
+
+    # The record of a completed heal has the final word on whether its fault took effect.
+    completed_heals = (
+        op
         for op in trial.recorder.ops
         if op.process == NEMESIS and op.type == "info" and op.value["action"] == "heal"
     )
-    return "" if any(effects) else "no fault took effect"
+    has_effective_fault = any(heal.value.get("took_effect") for heal in completed_heals)
+    return "" if has_effective_fault else "no fault took effect"

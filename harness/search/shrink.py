@@ -58,13 +58,14 @@ class Shrunk:
         """Describe the run that is left after shrinking. unit: the unit of `took_s`"""
         kind = self.saved.kinds[0]
         effort = f"{self.tries} runs, {self.took_s:.1f} {unit}"
-        steps = [f"  {step.at_s:7.3f} s  {step.action:<6}  {step.label}" for step in self.saved.schedule]
-        lines = [f"{kind} needs {self.after} of {self.before} faults ({effort})", *steps]
         if self.lost_all_faults:
             lines = [
                 f"{kind} also shows without any fault ({effort})",
                 "  That is a finding of its own. The original run had faults, and may show another bug.",
             ]
+        else:
+            steps = [f"  {step.at_s:7.3f} s  {step.action:<6}  {step.label}" for step in self.saved.schedule]
+            lines = [f"{kind} needs {self.after} of {self.before} faults ({effort})", *steps]
         if self.other_kinds:
             lines.append(f"  also found, and not shrunk: {', '.join(self.other_kinds)}")
         return "\n".join(lines)
@@ -131,9 +132,8 @@ class _Shrinker:
             )
         # Choose the kind of violation to preserve. Take the earliest, because later ones may be its consequences.
         # Prefer a kind that the original run showed too, since the repeat may have run into a different bug.
-        self._kind = next(
-            (kind for kind in first_repeat.kinds if kind in original.kinds), first_repeat.kinds[0]
-        )
+        common_kinds = [kind for kind in first_repeat.kinds if kind in original.kinds]
+        self._kind = common_kinds[0] if common_kinds else first_repeat.kinds[0]
         self._best = replace(original, kinds=(self._kind,))
         self._trace_hash = first_repeat.trace_hash
         self._blamed = first_repeat.blamed

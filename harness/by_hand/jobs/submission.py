@@ -95,7 +95,9 @@ class Submission:
     def _spec(self, uploaded: Sequence[ObjectInfo]) -> pb.JobSpec:
         objects = [*uploaded, *self._stored.values()]
         total_bytes = sum(info.size_bytes for info in objects)
-        default_split_bytes = min(max(-(-total_bytes // SPLITS), MIN_SPLIT_BYTES), MAX_SPLIT_BYTES)
+        even_split_bytes = (total_bytes + SPLITS - 1) // SPLITS  # This division rounds up.
+        default_split_bytes = min(max(even_split_bytes, MIN_SPLIT_BYTES), MAX_SPLIT_BYTES)
+        default_reducers = REDUCERS if total_bytes > MIN_SPLIT_BYTES else 1
         split_bytes = self._split_bytes or default_split_bytes
         if total_bytes > split_bytes * limits.MAX_SPLITS:
             raise ClusterError(f"the job would have more than {limits.MAX_SPLITS} splits; use larger splits")
@@ -105,7 +107,7 @@ class Submission:
             program=self._program,
             bucket=self._bucket.name,
             splits=uploads.cut(objects, split_bytes),
-            reducers=self._reducers or (REDUCERS if total_bytes > MIN_SPLIT_BYTES else 1),
+            reducers=self._reducers or default_reducers,
         )
         if problem := limits.spec_problem(spec):
             raise ClusterError(problem)
@@ -149,10 +151,11 @@ class Submission:
                 raise ClusterError(f"{path} is not a regular file; remove it from the inputs")
             input_name = _printable(str(PurePosixPath(path.relative_to(root.parent))))
             key = uploads.input_prefix(self.id) + input_name
-            if self._files.setdefault(key, path) != path:
+            if key in self._files and self._files[key] != path:
                 raise ClusterError(
                     f"{self._files[key]} and {path} would both be called {input_name}; name a folder above them"
                 )
+            self._files[key] = path
 
     def _objects_at(self, url: str) -> list[ObjectInfo]:
         """Return the object that a URL names, or else all objects in the folder that it names."""
