@@ -130,7 +130,9 @@ def as_annotations(result: SearchResult, workspace: Path) -> Iterator[str]:
     """
     for status, level in (("new", "error"), ("review", "warning")):
         causes = [cause for cause in result.causes if cause.status == status]
-        annotated_count = len(causes) if len(causes) <= _MAX_ANNOTATIONS else _MAX_ANNOTATIONS - 1
+        annotated_count = len(causes)
+        if annotated_count > _MAX_ANNOTATIONS:
+            annotated_count = _MAX_ANNOTATIONS - 1  # This leaves room for the annotation that lists the rest.
         for cause in causes[:annotated_count]:
             lines = cause.text
             if len(_joined(lines)) > _MAX_ANNOTATION_CHARACTERS:

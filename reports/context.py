@@ -69,7 +69,8 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
         return Loss(last_read.invoke.time_ns, end_ns, "last seen", written_ns=write.invoke.time_ns)
     # Without such a read, the span begins at the write.
     if lacking_call.invoke.f == write.invoke.f:
-        # The anomaly names only writes, as for an element that never left a queue. So the span lasts to the end.
+        # The anomaly names no read that lacks the data, as for an element that never left a queue. So the data may
+        # have been lost at any time until the end of the run.
         end_ns = measured.end_ns
     return Loss(write.invoke.time_ns, end_ns, "deleted" if write.invoke.f == "delete" else "written")
 
@@ -82,7 +83,10 @@ def _spans_crash(measured: Measured, calls: list[Call]) -> bool:
     if "system" not in measured.history.facts or len(calls) < 2:
         return False
     write, read = (call.invoke for call in calls)
-    return (write.f in ("write", "cas", "delete") and read.f == "read") and any(
+    if write.f not in ("write", "cas", "delete") or read.f != "read":
+        return False
+    # A crash is a fault that can destroy unsynced data.
+    return any(
         "unsynced" in fault.does.harms and write.time_ns <= fault.inject_ns <= read.time_ns
         for fault in measured.faults
     )

@@ -170,7 +170,8 @@ class RunFinding:
         # Change the case of the first letter only if it begins an ordinary word, and not a name or a user's text.
         first_word, _, _ = title.partition(" ")
         if first_word.isalpha() and first_word not in self.nodes and self.anomaly.kind != FAILED_CHECK:
-            title = (title[0].lower() if self.at else title[0].upper()) + title[1:]
+            first_letter = title[0].lower() if self.at else title[0].upper()
+            title = first_letter + title[1:]
         return f"At {self.at}: {title}" if self.at else title
 
     @property
@@ -269,12 +270,10 @@ def counted(verdicts: Sequence[Verdict]) -> int:
     total = 0
     for verdict in verdicts:
         counts_by_kind = verdict.evidence.get("anomalies")
-        counts = (
-            [count for count in counts_by_kind.values() if isinstance(count, int)]
-            if isinstance(counts_by_kind, dict)
-            else []
-        )
-        total += max(len(verdict.anomalies), sum(counts))
+        count_in_evidence = 0
+        if isinstance(counts_by_kind, dict):
+            count_in_evidence = sum(count for count in counts_by_kind.values() if isinstance(count, int))
+        total += max(len(verdict.anomalies), count_in_evidence)
     return total
 
 
@@ -358,7 +357,9 @@ def _cited(anomaly: Anomaly) -> Anomaly:
     """
     cited_indices = set(map(int, re.findall(r"#(\d{1,18})", anomaly.message)))
     ops = tuple(op for op in anomaly.ops if op in cited_indices)
-    return replace(anomaly, ops=ops) if len(ops) >= 2 and len(anomaly.ops) > 3 else anomaly
+    if len(anomaly.ops) > 3 and len(ops) >= 2:
+        return replace(anomaly, ops=ops)
+    return anomaly
 
 
 def _blamed_crash(
@@ -367,14 +368,15 @@ def _blamed_crash(
     """Return the fault at a crash point that most plausibly caused an anomaly, or None."""
     if not any("point" in fault.evidence for fault in measured.faults):
         return None
-    # `points.blamed` chooses among the faults in a time span. With `lost`, it prefers the first restart over the last.
+    # Each case below determines a time span, and `points.blamed` chooses among the faults in that span. With
+    # `lost=True`, it prefers the first restart in the span, and otherwise the last.
     if anomaly.kind == "stale-read":
         # After a crash, a stale read means that data which an earlier read had shown is lost. Find when it was lost.
         loss = loss_of(measured, "", replace(anomaly, kind="lost"))
     if loss is not None:
         return points.blamed(measured.faults, loss.start_ns, loss.end_ns, lost=True)
     if time_ns is None:
-        # Without a time, any fault may be the cause. So one is blamed only if there is no other.
+        # Without a time, any fault may be the cause. So a fault is blamed only if it is the run's only fault.
         if len(measured.faults) != 1:
             return None
         return points.blamed(measured.faults, 0, measured.end_ns, lost=True)

@@ -28,7 +28,8 @@ def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:
     first and last operations of the run.
     """
     table = ops.table
-    # The suspects are the indices of all invocations on keys that are not linearizable.
+    # Collect the history indices of the operations that must be listed. The digest's `suspects` are the indices of all
+    # invocations on keys that are not linearizable.
     named_indices = set(ops.digest.suspects)
     # The operations whose neighbours are listed too.
     central_indices: list[int] = []

@@ -152,8 +152,9 @@ def measure(history: History, time_zero_ns: int | None = None, verdicts: Sequenc
     except HistoryError as error:
         problem = str(error)
 
-    # `table` has all calls, for the counts. The arrays of times and outcomes need exactly one row for each listed call.
-    # So a long run gets a second table, and no row is taken if the calls could not be read.
+    # `table` has a row for every call of the run, and gives the counts. But the arrays of times and outcomes must have
+    # exactly one row for each item of `calls`. A long run lists only some calls, so it needs a second table of those.
+    # If the calls could not be read, `calls` is empty, and no row is taken.
     listed_table = CallTable.of(calls) if isinstance(ops, StoredOps) else table
     rows = listed_table.part(0, len(calls))
     start_ns, end_ns = _time_range(history, time_zero_ns)

@@ -125,10 +125,8 @@ def rows_of(measured: Measured, anomaly: Anomaly) -> list[Row]:
         events = last_role_changes.values()
 
     # If none of the anomaly's events is at the anomaly's time, they are shown as context (the kind "before").
-    is_at_anomaly_time = not anomaly.events or any(
-        event.get("time_ns") == anomaly.time_ns for event in anomaly.events
-    )
-    event_kind = "event" if is_at_anomaly_time else "before"
+    has_event_at_its_time = any(event.get("time_ns") == anomaly.time_ns for event in anomaly.events)
+    event_kind = "before" if anomaly.events and not has_event_at_its_time else "event"
     rows = [call_row(measured, call) for call in calls]
     rows += [_nemesis_row(measured, op) for op in measured.history.nemesis_ops if op.index in anomaly.ops]
     rows += [_event_row(measured, event, event_kind) for event in events]

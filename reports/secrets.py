@@ -212,9 +212,9 @@ def is_secret_field(name: str, value: str, table: str = "") -> bool:
     is_public = _PUBLIC_NAME.search(name) or name.endswith(("_count", "_used", "_attempts"))
     if _FIELD.search(name) and not is_public:
         return value not in ("", "true", "false")
-    if _ERROR_FIELD.search(name) or (
-        name.endswith(("code", "status", "reason")) and _ERROR_CODE.fullmatch(value)
-    ):
+    # A field that says why a request has failed is shown even in a table of secrets.
+    is_error_code = name.endswith(("code", "status", "reason")) and _ERROR_CODE.fullmatch(value)
+    if _ERROR_FIELD.search(name) or is_error_code:
         return False
     is_likely = is_secret_table(table) or (_AMBIGUOUS_FIELD.search(name) and not is_public)
     return bool(is_likely and not _PLAIN.fullmatch(value))
@@ -286,9 +286,8 @@ def _is_false_positive(match: re.Match[str]) -> bool:
     value_group = match.lastindex or 0
     value_start = match.start(value_group)
     context_start = max(match.start() - 300, 0)
-    is_in_finding_name = re.match(r"[\w-]+:[\w*]", match[0]) and _FINDING.search(
-        text, context_start, match.start()
-    )
+    has_no_space_after_colon = re.match(r"[\w-]+:[\w*]", match[0])
+    is_in_finding_name = has_no_space_after_colon and _FINDING.search(text, context_start, match.start())
     follows_route = _ROUTE.search(text, context_start, value_start)
     if is_in_finding_name or follows_route or _TRIALS.match(text, value_start):
         return True

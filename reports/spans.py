@@ -105,7 +105,7 @@ def _observed_role_spans(measured: Measured, node: str) -> list[Span]:
     period in which the node did not answer has no span.
     """
     observations = measured.history.observations
-    # Older runs call nodes followers even in a system without leaders.
+    # Runs of earlier releases recorded the role "follower" even in a system without leaders. Such a node is just "up".
     has_roles = has_leaders(measured.history)
     role_at = {
         observation["time_ns"]: str(observation["role"]) if has_roles else "up"
@@ -200,7 +200,7 @@ def _went_down_ns(measured: Measured, node: str, boot: list[_Event], next_boot_n
         ns for ns in ends_ns if boot[0]["time_ns"] <= ns and (next_boot_ns is None or ns < next_boot_ns)
     ]
     if ends_ns:
-        # A kill takes a moment: the last event may come after it was asked for.
+        # A kill takes a moment, so the process may have logged its last event after the fault began.
         return int(max(min(ends_ns), boot[-1]["time_ns"]))
     return None if next_boot_ns is None else int(boot[-1]["time_ns"])
 

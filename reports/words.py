@@ -195,7 +195,8 @@ def _describe_built_in_call(call: Call) -> str:
     # A completion that only repeats the invocation's value adds nothing.
     if result == value:
         result = None
-    # A pair is usually [key, argument]. But it may also be the [old, new] of a cas, or two sends or polls of a log.
+    # A pair is usually [key, argument]. But it may also be the [old, new] of a compare-and-set ("cas"), or a list of
+    # two sends or polls in a log workload.
     if _is_pair(value):
         first, second = value
         is_log_operation = _is_log_operation(value)

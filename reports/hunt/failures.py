@@ -27,7 +27,8 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[RunFinding]) ->
     all_findings = list(findings)
     reported_ids = {id(finding.anomaly) for finding in findings}
     for verdict in run.verdicts or ():
-        # Each kind and symptom of this checker needs a finding. Add one if the run's report has none.
+        # Group this checker's anomalies by kind and symptom. Each group needs a finding, so add a finding for each
+        # group that the run's report lacks.
         by_symptom: dict[tuple[str, str], list[Anomaly]] = {}
         for anomaly in verdict.anomalies:
             symptom = name_of(verdict.checker, anomaly, (), "", "").symptom
@@ -35,8 +36,8 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[RunFinding]) ->
         for anomalies in by_symptom.values():
             if reported_ids.isdisjoint(map(id, anomalies)):
                 all_findings += find(measured, [replace(verdict, anomalies=tuple(anomalies))])
-            # `find` reports the first of these anomalies, which may precede all faults. The last one may have
-            # appeared under faults, and then counts as a different failure. So add it too.
+            # `find` reports the group's first anomaly, which may precede all faults. The group's last anomaly may have
+            # appeared under faults, and then counts as a different failure. So it gets a finding too.
             if len(anomalies) > 1:
                 latest = max(anomalies, key=time_of)
                 all_findings += find(measured, [replace(verdict, anomalies=(latest,))])
@@ -155,7 +156,10 @@ def _is_revived(run: Run, measured: Measured, anomaly: Anomaly) -> bool:
     for call in reversed(measured.calls):
         read = call.completion
         is_good_read = call.invoke.f == "read" and call.type == "ok"
-        if is_good_read and read and (read.value[0], read.node) == (stale_read.value[0], stale_read.node):
+        if not is_good_read or read is None:
+            continue
+        is_same_key = read.value[0] == stale_read.value[0]
+        if is_same_key and read.node == stale_read.node:
             return bool(read.value == stale_read.value)
     return False
 

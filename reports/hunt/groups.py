@@ -198,10 +198,11 @@ def _explains(shrunk: Case, other: Case) -> bool:
     name = shrunk.failure.name
     other_name = other.failure.name
     # A case is "mixed" if it has several kinds of fault. It was shrunk if its smallest run is not its first.
-    if not other.is_mixed or other.smallest is not other.first or name.symptom != other_name.symptom:
+    other_awaits_shrinking = other.is_mixed and other.smallest is other.first
+    shrunk_awaits_shrinking = shrunk.is_mixed and shrunk.smallest is shrunk.first
+    if not other_awaits_shrinking or shrunk_awaits_shrinking or name.symptom != other_name.symptom:
         return False
-    is_shrunk = shrunk.smallest is not shrunk.first or not shrunk.is_mixed
-    return is_shrunk and all(
+    return all(
         any(includes(other_fault, fault) for other_fault in other_name.faults) for fault in name.faults
     )
 

@@ -357,7 +357,7 @@ def order(finding: Group) -> str:
     if len(injects) > 2:
         return f"in the last pair, {description}"
 
-    # Both faults are needed if, for each of them, a run with only that fault has passed. Its ending is then "yes".
+    # Both faults are needed if, for each of them, a run with only that fault has passed (its `ending` is "yes").
     passed_schedules = [run.attempt.schedule or () for run in case.follow_ups if run.ending == "yes"]
     # For each run that passed: which of the failure's faults it had.
     faults_of_passes = [
@@ -376,8 +376,8 @@ def needed_sql(finding: Group) -> str:
     if not mix.variations:
         return "only plain SQL" if mix.sql_variations else ""
 
-    # A variation is needed if a run that left out only this one has passed. But such a pass counts only if the failure
-    # came back in every repeat, since it could otherwise be chance.
+    # A variation is needed if a run has passed that left out only this variation. But such a pass counts only if the
+    # failure came back in every repeat. Otherwise the run may have passed by chance.
     left_out_in_passes = []
     if case.repeats and all(case.repeats):
         left_out_in_passes = [

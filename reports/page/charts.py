@@ -114,7 +114,7 @@ def _band_names(frame: _Frame) -> Markup:
     if len(frame.measured.faults) > MOST_NAMED:
         return Markup("")
     parts = []
-    # These positions are percentages of the plot's width.
+    # The positions are percentages of the plot's width. `free_from` is where the previous name ends.
     free_from = -1.0
     for fault in frame.measured.faults:
         left = frame.scale.percent(fault.inject_ns)
@@ -233,7 +233,7 @@ def _throughput_chart(frame: _Frame, intervals: Sequence[Bin]) -> Chart:
     height = THROUGHPUT_HEIGHT
     rates = [_rates(interval) for interval in intervals]
     max_rate = max(sum(rate.values()) for rate in rates)
-    # The axis has at most four steps of a round size.
+    # Choose the smallest round step (1, 2, 5, 10, 20 …) with which the axis needs at most four steps.
     round_steps = (factor * 10**power for power in range(8) for factor in (1, 2, 5))
     step = next(step for step in round_steps if step * 4 >= max_rate)
     axis_max = step * max(1, math.ceil(max_rate / step))

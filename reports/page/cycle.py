@@ -49,7 +49,8 @@ def picture(measured: Measured, anomaly: Anomaly) -> Picture | None:
     if not 1 < len(steps) <= _MAX_STEPS:
         return None
     ops = list(dict.fromkeys(step.source for step in steps))
-    # Describe each transaction as it was invoked, since its results would not fit. The edges have those that matter.
+    # Describe each transaction without its results, which would not fit into its box. The explanations of the edges
+    # mention the results that matter.
     descriptions = {
         call.invoke.index: words.describe_call(Call(call.invoke, None), 32)
         for call in measured.calls
@@ -57,8 +58,11 @@ def picture(measured: Measured, anomaly: Anomaly) -> Picture | None:
     }
 
     box = _LARGE_BOX if len(ops) <= _MAX_DESCRIBED else _SMALL_BOX
-    # Two transactions stand side by side. More form a ring, which grows by 20 pixels for each beyond the fourth.
-    height = 190 if len(ops) == 2 else 300 + 20 * max(0, len(ops) - 4)
+    if len(ops) == 2:
+        height = 190  # Two transactions stand side by side.
+    else:
+        # More transactions form a ring, which grows by 20 pixels for each transaction beyond the fourth.
+        height = 300 + 20 * max(0, len(ops) - 4)
     centres = dict(zip(ops, _centres(len(ops), box, height), strict=True))
     edges = [_edge(centres[step.source], centres[step.target], step, box, height) for step in steps]
     boxes = [_box(op, centres[op], box, descriptions.get(op, "")) for op in ops]
@@ -101,8 +105,8 @@ def _edge(source: _Point, target: _Point, step: Dependency, box: _Size, height: 
     is_on_centre_line = abs(middle.y - height / 2) < 1 and abs(dy) < 1
     bend = 70 if is_on_centre_line else 26
 
-    # The arrow is a quadratic Bézier curve. Its control point lies to its left, which is outside, since the boxes go
-    # round clockwise.
+    # The arrow is a quadratic Bézier curve, whose control point lies to the left of the arrow's direction. The boxes
+    # are placed clockwise, so the left is the outside of the ring.
     control = _Point(middle.x + bend * dy / length, middle.y - bend * dx / length)
     start = _border(source, control, box, gap=2)
     end = _border(target, control, box, gap=7)

@@ -177,15 +177,19 @@ def _pictures(run: Run, measured: Measured, finding: RunFinding, objects: Object
 
     # A linearization needs a model of the objects. Without `objects`, there is one only for built-in workloads.
     is_user_defined = "model" in run.meta or measured.own_workload or finding.anomaly.kind == FAILED_CHECK
-    anomaly = _anomaly_to_linearize(finding) if objects is not None or not is_user_defined else None
+    has_model = objects is not None or not is_user_defined
+    anomaly = _anomaly_to_linearize(finding) if has_model else None
     steps = partial_order(measured, anomaly, objects) if anomaly is not None else []
-    # The steps are an attempt to linearize the anomaly's operations. Those that fit into an order come first, and those
-    # with a `problem` follow. Only the last MOST_STEPS of the former are shown.
+
+    # The steps are an attempt to linearize the anomaly's operations. The steps that fit into an order come first, and
+    # only the last MOST_STEPS of them are shown. The steps that do not fit follow, and each has a `problem`.
     fitting_count = sum(not step.problem for step in steps)
     left_out = max(0, fitting_count - MOST_STEPS)
     # If all operations fit, the violation depends on other operations too, so showing this order would explain nothing.
     shown_steps = steps[left_out:] if fitting_count < len(steps) else []
-    # The linearization gets a title if it belongs to a consequence with other operations than the finding's.
+
+    # The linearized anomaly may be a consequence of the finding, with entirely different operations. A title then says
+    # which anomaly it is.
     order_title = ""
     if anomaly is not None and set(anomaly.ops).isdisjoint(finding.anomaly.ops):
         order_title = " at ".join(filter(None, (anomaly.kind, measured.at(anomaly.time_ns or 0))))

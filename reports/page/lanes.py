@@ -245,7 +245,7 @@ def _fault_bar(measured: Measured, scale: TimeScale, fault: FaultWindow) -> Mark
 def _node_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
     """Return a lane with each node's roles and faults, followed by a lane with its versions if these are known."""
     elections = leaderships(measured.history)
-    # A term had two leaders if any of its elections was won by another node than its last election.
+    # A term had two leaders if not all of its elections were won by the same node.
     last_leader_of_term = {election.term: election.node for election in elections}
     terms_with_two_leaders = {
         election.term for election in elections if election.node != last_leader_of_term[election.term]
@@ -259,7 +259,8 @@ def _node_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
         # The roles already show when the node was down.
         spans = [span for span in fault_spans(measured, node) if span.state != "down"]
         for span, title in _with_tooltips(measured, node, spans, " by a fault"):
-            # These are pixels from the lane's top. A pause covers the foot of the role's bar; other faults go below it.
+            # `y_range` is in pixels from the lane's top. A pause is drawn over the lower edge of the role's bar, and
+            # any other fault below that bar.
             y_range = (22, 28) if span.state == "paused" else (29, 32)
             bars.append(_bar(scale, span, y_range, span.state, title))
         lanes.append(Lane(node, 36, join(bars), "node"))

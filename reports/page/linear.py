@@ -87,7 +87,8 @@ def partial_order(
         state = model.step(state, operation)
         steps.append(LinearizationStep(call_row(measured, calls[operation.index]), _shown(state)))
 
-    # An operation with an unknown outcome need not take effect, so it cannot be a misfit.
+    # The misfits are the operations that the order lacks. An operation with an unknown outcome (`crashed`) need not
+    # take effect, so it is never a misfit.
     misfits = [
         operation
         for position, operation in enumerate(operations)
@@ -195,9 +196,8 @@ def _problem_of_elements(read_elements: list[Any], state: tuple[Any, ...] | froz
         problems.append(f"its result lacks {_few(missing)}")
     if extra := [element for element in read_elements if element not in state]:
         problems.append(f"its result also has {_few(extra)}")
-    if duplicates := [
-        element for index, element in enumerate(read_elements) if element in read_elements[:index]
-    ]:
+    duplicates = [element for index, element in enumerate(read_elements) if element in read_elements[:index]]
+    if duplicates:
         problems.append(f"its result has {_few(duplicates)} twice")
     return "; ".join(problems) or "its result has the elements in another order"
 

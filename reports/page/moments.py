@@ -83,7 +83,8 @@ def _commits(measured: Measured, node: str) -> list[list[int]]:
             index_field = {"boot": "base_index", "commit": "index"}.get(str(event.get("event")))
             if index_field is not None and isinstance(event.get("time_ns"), int):
                 time_us = (event["time_ns"] - measured.start_ns) // 1000
-                commit_indices[time_us // step_us * step_us] = int(event.get(index_field) or 0)
+                step_start_us = time_us - time_us % step_us
+                commit_indices[step_start_us] = int(event.get(index_field) or 0)
     return [differences(list(commit_indices)), differences(list(commit_indices.values()))]
 
 

@@ -33,8 +33,13 @@ def embedded(measured: Measured) -> str:
     process, ending, text: indices into the header's name lists. An ending is an outcome with its error message
     number: the number that a write stored. If a text has two parts, it goes between them (see `_texts`)
     """
-    # Times are converted from ns to µs. Without times, each position in the history counts as a second.
-    factor, divisor = (1, 1000) if measured.timed else (1_000_000, 1)
+    # The page counts in µs, so each time is multiplied by `factor` and divided by `divisor`.
+    if measured.timed:
+        factor = 1
+        divisor = 1000  # The history counts in ns.
+    else:
+        factor = 1_000_000  # The history has no times, so each position in it counts as a second.
+        divisor = 1
     text_indices, numbers, texts = _texts(measured.calls, own=measured.own_workload)
     process_indices, processes = _dictionary_encoded([call.invoke.process for call in measured.calls])
     errors = [call.completion.error if call.completion is not None else None for call in measured.calls]
@@ -100,7 +105,7 @@ def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], l
     texts: list[str | list[str]] = []
     text_indices = []
     numbers = []
-    # An operation without a number repeats the previous one, which compresses best.
+    # An operation that writes no number gets the number of the previous operation, because that compresses best.
     number = 0
     # This loop may run a million times, so it avoids function calls where it can.
     for call in calls:

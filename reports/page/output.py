@@ -141,7 +141,10 @@ def _timestamps(run: Run, measured: Measured, log: BinaryIO) -> Iterator[tuple[i
             # Time zones differ from UTC by multiples of _ZONE_STEP_S. Prefer UTC itself if the line fits there.
             # Otherwise round down to a multiple. For example, a line 5 s after `first_ns` in UTC+2 has a
             # `local_elapsed_s` of 7205. The remainder of 5 s fits into the run, and the zone is the other 7200 s.
-            zone_s = 0 if local_elapsed_s <= length_s else local_elapsed_s - local_elapsed_s % _ZONE_STEP_S
+            if local_elapsed_s <= length_s:
+                zone_s = 0
+            else:
+                zone_s = local_elapsed_s - local_elapsed_s % _ZONE_STEP_S
         elapsed_s = (local_elapsed_s - zone_s) % _DAY_S
         if elapsed_s <= length_s:
             yield first_ns + round(elapsed_s * 1e9), offset
@@ -202,5 +205,7 @@ def _lines(log: BinaryIO, start: int, end: int) -> list[str]:
     text = (context + log.read(end - start)).decode(errors="backslashreplace")
     text = hide(_COLOUR.sub("", text))
     # Drop the lines of the context again. Hiding secrets keeps the number of lines.
-    lines = text.split("\n", context.count(b"\n"))[-1].splitlines()
+    context_line_count = context.count(b"\n")
+    after_context = text.split("\n", context_line_count)[-1]
+    lines = after_context.splitlines()
     return [words.shorten(line.expandtabs(4), _LINE_CHARACTERS) for line in lines if line.strip()]

@@ -37,7 +37,8 @@ def what_held(rows: Sequence[Mapping[str, Any]], width: int) -> list[str]:
     for row in passes:
         # pytest-xdist sends a row as plain lists.
         held = [Guarantee(*guarantee) for guarantee in row["guarantees"]]
-        shown = held if len(passes) == 1 else [guarantee for guarantee in held if guarantee.is_main] or held
+        main_guarantees = [guarantee for guarantee in held if guarantee.is_main]
+        shown = main_guarantees if len(passes) > 1 and main_guarantees else held
         subject = "What held" if len(rows) == 1 else f"What held in {row['run']},"
         lines += ["", *_wrapped("", f"{subject} on {row['conditions']}:", width)]
         name_width = max(len(guarantee.checker) for guarantee in shown)

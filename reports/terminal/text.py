@@ -187,8 +187,8 @@ def _table(rows: Sequence[Row]) -> list[str]:
     for row in rows:
         # Only an operation has a name, such as "#856". An event has just the node in `who`, and shows no outcome.
         outcome = f": {words.shorten(row.outcome, _OUTCOME_WIDTH)}" if row.name and row.outcome else ""
-        # A transaction, whose steps are joined by "; ", is cut at the end instead. Without its middle, it might seem
-        # that its first key had returned the list of its last key.
+        # A long text usually loses its middle. But a transaction, whose steps are joined by "; ", is cut at the end.
+        # Without its middle, the result of its last read could look like the result of its first.
         shorten = words.shorten if "; " in row.what else words.without_middle
         cells.append([row.at, row.name or row.who, shorten(row.what, text_width - len(outcome)) + outcome])
     return [f"  {line}" for line in _aligned(cells, right=(0,))]
