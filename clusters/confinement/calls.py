@@ -180,7 +180,8 @@ class HeldCall:
         host, _, port = server.rpartition(":")
         fd = self.integer(0)
 
-        # Get a copy of the caller's descriptor. That fails in Docker, and is of no use for a Unix socket.
+        # Try to borrow the caller's socket, by getting a copy of its descriptor. That fails in Docker. A Unix socket
+        # is not borrowed, because it cannot be connected to a TCP port.
         borrowed_fd = None
         if family != socket.AF_UNIX:
             with (
@@ -200,8 +201,8 @@ class HeldCall:
             if borrowed_fd is not None:
                 return sock.connect_ex((host, int(port)))
 
-            # Without that copy, a new socket replaces the caller's. It lacks the old one's options, and its
-            # membership in an epoll set.
+            # The caller's socket could not be borrowed, so the new socket takes over its descriptor. The new socket
+            # does not get the old one's options, nor its membership in an epoll set.
             flags = int(self._proc_field(f"fdinfo/{fd}", "flags"), 8)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             replacement = _FD_ADDITION.pack(self._id, _REPLACE_FD, sock.fileno(), fd, flags & os.O_CLOEXEC)

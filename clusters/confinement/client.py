@@ -136,7 +136,9 @@ class Sandbox:
                 return None
         except (OSError, ValueError) as error:
             # A warden that has ended sends nothing, and `int` then raises ValueError.
-            reason = self.close() or (error if isinstance(error, OSError) else "it was killed")
+            reason = self.close()
+            if not reason:
+                reason = str(error) if isinstance(error, OSError) else "it was killed"
             raise ClusterError(f"the process that confines the programs has ended: {reason}") from None
 
     def written(self) -> set[Path]:

@@ -129,9 +129,9 @@ class Connections:
         if is_this_machine and not host.startswith(f"{NETWORK}.") and str(port) in policy.leads:
             return call.connect_to(policy.leads[str(port)], family)
 
-        # A recorded program runs only once, so nothing is refused. With --network=hosts, each service has a network
-        # of its own, without a way out, so its calls go on too.
-        if policy.is_recorded or not Path(call.caller, "ns/net").samefile("/proc/self/ns/net"):
+        # Two kinds of programs are never refused. A recorded program runs only once. And with --network=hosts, each
+        # service has a network namespace of its own, from which no call can get out.
+        if policy.is_recorded or not _shares_our_network(call):
             return None
         if is_this_machine and self._are_own(_tcp_listeners(host, port)):
             return None
@@ -141,8 +141,8 @@ class Connections:
             if is_web_server or self._consent.covers(package_indexes, host, port):
                 return None
 
-        # Anything else needs the user's consent. It is noted only if it could have reached a server. Programs try
-        # closed ports, and IPv6 without a route, and fail there without confinement too.
+        # Any other call needs the user's consent. The call is noted only if it could have reached a server, because
+        # programs often try closed ports, or IPv6 without a route, and those calls fail without confinement too.
         is_allowed = self._consent.covers(policy.may_reach, host, port)
         if is_this_machine:
             could_reach_server = self._are_foreign(_tcp_listeners(host, port))
@@ -180,16 +180,19 @@ class Connections:
             # The kernel reports only the low 32 bits of the file's inode number.
             listeners = {server.inode for server in _unix_servers() if server.file == status.st_ino % 2**32}
 
-        # The kernel does not list the sockets of other network namespaces, so the listeners alone prove nothing.
-        # A socket whose file is older than this warden therefore never counts as the exploration's own.
+        # The kernel does not list the sockets of other network namespaces, so a foreign server may be listening
+        # although `listeners` lacks it. Therefore a socket counts as the exploration's own only if its file is
+        # newer than this warden (`may_be_own`).
         if (may_be_own and self._are_own(listeners)) or OF_THE_MACHINE.match(name):
             return None
-        # A server that was killed calls its old socket file, and refuses to start if that call is answered.
+        # A server that restarts after a kill calls its old socket file, to see whether another instance is running.
+        # Such a call must not be led to a role, because the server refuses to start if it gets an answer.
         is_own_stale_file = may_be_own and not listeners
         if role_address and not is_own_stale_file:
             return call.connect_to(role_address, socket.AF_UNIX)
         is_allowed = policy.is_recorded or name in policy.may_reach
-        # Note the call only if it could have reached a server: one is listening, or an older file may hide one.
+        # Note the call only if it could have reached a server. That is so if we see a listener, or if the file is
+        # older than this warden, since its server may then listen in another network namespace.
         if listeners or not may_be_own:
             self._note(policy.name, name, is_allowed)
         return None if is_allowed else errno.ECONNREFUSED
@@ -201,6 +204,10 @@ class Connections:
         """Return whether any of these sockets belongs to a process outside the exploration."""
         self._own_inodes.update(self._owners.find(inodes - self._own_inodes))
         return not inodes <= self._own_inodes
+
+
+def _shares_our_network(call: HeldCall) -> bool:
+    return Path(call.caller, "ns/net").samefile("/proc/self/ns/net")
 
 
 def _tcp_listeners(host: str, port: int) -> set[int]:

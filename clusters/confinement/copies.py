@@ -59,7 +59,10 @@ class Copier:
             self._recreated.update([folder, *folder.parents])
 
     def copy(self, folder: Path = Path("/"), *, whole: bool = False) -> None:
-        """Copy a folder. Each entry is made once, in a folder that is new, so no write can follow a link.
+        """Copy a folder into the tree.
+
+        Each entry is created only once, and in a folder that has just been created. So the copying can never write
+        through a link into the user's files.
 
         whole: whether large entries are copied too
         """
@@ -145,7 +148,8 @@ def ruleset(folders: Folders) -> int:
     attributes = struct.pack("Q", rights)
     ruleset_fd = libc("syscall", _CREATE_RULESET, attributes, len(attributes), 0)
 
-    # A rule covers all below its folder. So if a project lies in /tmp, /tmp gets no rule, but its other entries do.
+    # A rule allows writes to everything below its folder, so a folder that contains a protected path must get no rule.
+    # For example, if a project lies in /tmp, each other entry of /tmp gets a rule, but /tmp itself does not.
     above_protected = {parent for path in folders.private | folders.linked for parent in path.parents}
     queue = [*folders.temporary, *folders.may_write]
     for path in queue:  # The queue grows during the loop.

@@ -50,9 +50,9 @@ class Folders:
         too_large = _too_large(temporary, main_project)
 
         # Keep the given folders that exist, except / (which has no name) and those that programs may really write.
-        given = [path for path in map(real, (*projects, *others)) if path.name and os.path.isdir(path)]  # noqa: PTH112
-        given = [path for path in given if not is_within(path, self.may_write)]
-        # Of the folders left in `given`, those of the application are projects, unless too large or within another.
+        existing = [path for path in map(real, (*projects, *others)) if path.name and os.path.isdir(path)]  # noqa: PTH112
+        given = [path for path in existing if not is_within(path, self.may_write)]
+        # Each of the application's folders becomes a project, unless it is too large or lies within another project.
         self.projects = outermost(
             path for path in map(real, projects) if path in given and path not in too_large
         )
@@ -66,8 +66,8 @@ class Folders:
         for target in sorted(link_targets):
             self._protect(target, too_large)
 
-        # The user's temporary folder ($TMPDIR) is added only now, so the exceptions above hold only for the fixed
-        # folders such as /tmp. Any other $TMPDIR can become private like an ordinary folder, and is then left out here.
+        # The user's own temporary folder ($TMPDIR) is added only now, because the special treatment above is only for
+        # the fixed folders such as /tmp. If $TMPDIR lies within a private folder, it is private too, and not shared.
         temporary.add(real(tempfile.gettempdir()))
         self.temporary = [path for path in temporary if path.is_dir() and not is_within(path, self.private)]
 

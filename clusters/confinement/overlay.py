@@ -166,7 +166,8 @@ class _Overlays:
         if ROOT not in self._mounts.local:
             return {}
         mounts = {}
-        # The inner ones come first, because the kernel objects to a new upper layer inside one that is in use.
+        # Inner mount points come before outer ones, because the kernel objects to a new upper layer that lies inside
+        # an upper layer which is already in use.
         for point in sorted(self._mounts.points | set(OF_THE_KERNEL), reverse=True):
             if is_within(point, self._handled) or is_within(point.parent, OF_THE_KERNEL):
                 continue
@@ -241,9 +242,13 @@ class _Overlays:
             return
         if entry.is_dir(follow_symlinks=False):
             self.cover(path)
-        elif os.path.lexists(copy) or (_is_socket(entry) and path not in self._kept_sockets):
             return
-        elif entry.is_symlink() or self._is_worth_copying(entry):
+        if os.path.lexists(copy):  # The tree has this entry already.
+            return
+        if _is_socket(entry) and path not in self._kept_sockets:
+            return
+
+        if entry.is_symlink() or self._is_worth_copying(entry):
             shutil.copy2(path, copy, follow_symlinks=False)
         else:
             copy.touch()
@@ -269,9 +274,10 @@ class _Overlays:
             for entry in walk(work):
                 Path(entry).chmod(0o700)
         except OSError:
-            if any(
+            overlaps_project = any(
                 project.is_relative_to(folder) or folder.is_relative_to(project) for project in self._projects
-            ):
+            )
+            if overlaps_project:
                 raise
             _bind_read_only(folder, upper)
         finally:

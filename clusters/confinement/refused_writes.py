@@ -28,7 +28,7 @@ class RefusedWrites:
         """Note one of the `WATCHED` calls if Landlock will refuse it."""
         with contextlib.suppress(OSError):  # the call fails for another reason
             path = _target(call)
-            # Python does without its bytecode.
+            # A refused write to __pycache__ does no harm, because Python also runs without cached bytecode.
             if not path or "__pycache__" in path.parts or self._folders.is_writable(path):
                 return
             if call.number in MKDIRS and path.exists():

@@ -69,7 +69,8 @@ class View:
             # first time is compared with the user's original, and counts only if it differs.
             old_version = old_versions.get(path) or _version(path)
             if new_versions.get(path) != old_version:
-                changes[Path(path)] = path not in old_versions and not os.path.lexists(path)
+                existed_before = path in old_versions or os.path.lexists(path)
+                changes[Path(path)] = not existed_before
         return changes
 
 

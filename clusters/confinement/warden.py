@@ -164,9 +164,10 @@ class Warden:
     def _answer(self, peer: socket.socket, request: Facts, descriptors: list[int]) -> None:
         """Answer one of the three kinds of request.
 
-        - client.py asks to run a command.
-        - enter.py sends the descriptor of the seccomp filter that it has installed. The warden then traces it.
-        - enter.py, before that, asks for the view's descriptors and for the system calls that its filter must hold.
+        - client.py asks the warden to run a command.
+        - enter.py first asks for the view's descriptors, and for the system calls that its seccomp filter must hold.
+        - enter.py then sends the descriptor of the filter that it has installed. From then on, the warden answers
+          the filter's calls, and traces the process that has sent it.
         """
         policy = Policy(**json.loads(request["policy"]))
         if "command" in request:  # The descriptors are the command's standard streams.
@@ -250,8 +251,10 @@ class Warden:
 
     def _decision(self, call: HeldCall, policy: Policy) -> int | None:
         """Return None to let a held call go on, 0 if it is done, or the errno with which it fails."""
-        # Writes are only noted here. The view or Landlock keeps them from the user's files.
-        # WRITES create, open for writing, rename or remove a file. WATCHED are these, and also `mkdir` and `bind`.
+        # The warden never refuses a write, because the view or Landlock already protects the user's files. It only
+        # logs writes, in two logs:
+        # - The WATCHED calls (WRITES, `mkdir` and `bind`) are logged if Landlock is going to refuse them.
+        # - The WRITES calls, which create, write, rename or remove a file, are logged if the policy asks for that.
         uses_landlock = "overlay" in self.lacks and self._view_fds
         if call.number in WATCHED and uses_landlock:
             self._refused_writes.inspect(call, policy.name)
