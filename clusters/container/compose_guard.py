@@ -57,8 +57,8 @@ def _unsafe_mounts(service: Facts, user_file: Facts) -> Iterator[str]:
         source = mount.get("source", "")
         is_bind = mount["type"] == "bind"
         volume = user_file.get("volumes", {}).get(source, {}) if mount["type"] == "volume" else {}
-        # A volume may be backed by a path of the machine (`device`). Without such a path it holds nothing of the
-        # user's, just like a tmpfs, so "tmpfs" stands for both.
+        # The option `device` backs a volume with a path of this machine. A volume without that option is treated
+        # like one with `device: tmpfs`, because neither holds any data of the user's.
         host_path = source if is_bind else volume.get("driver_opts", {}).get("device", "tmpfs")
         belongs_to_user = is_bind or volume.get("external") or host_path != "tmpfs"
         if volume.get("driver", "local") != "local":
@@ -70,8 +70,9 @@ def _unsafe_mounts(service: Facts, user_file: Facts) -> Iterator[str]:
         if socket:
             yield f"may use the socket {socket}, even if it is mounted read-only: leave the mount out"
         elif belongs_to_user and not mount.get("read_only"):
+            mounted = source if is_bind else f"the volume {source}"
             yield (
-                f"may write to {source if is_bind else f'the volume {source}'}, which is not the test's own:"
+                f"may write to {mounted}, which is not the test's own:"
                 f" mount it read-only ({mount['target']}:ro), or use an ordinary volume"
             )
 

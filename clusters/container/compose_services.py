@@ -202,9 +202,10 @@ def _settings_of_services(user_file: Facts, images: Callable[[Facts], Facts]) ->
     }
     all_settings = []
     for name, definition in definitions.items():
-        image_source = (
-            definition if "build" in definition else builders.get(definition.get("image"), definition)
-        )
+        if "build" in definition:
+            image_source = definition
+        else:
+            image_source = builders.get(definition.get("image"), definition)
         all_settings.append(Settings(name, user_file, images(image_source)))
     return all_settings
 
@@ -288,7 +289,8 @@ def _build_service(settings: Settings, correction: Mapping[str, Any]) -> Service
         return replace(service, ports=(login_fields["port"],))
     if kind == "worker":
         return replace(service, ports=())
-    # The ports stay unknown. A published port need not be open, since development files publish one for a debugger.
+    # The ports stay unknown. The published ports do not tell on which ports the service listens, because a Compose
+    # file for development often publishes a debugger's port, on which nothing listens.
     return service
 
 

@@ -171,8 +171,8 @@ def image_of(service: Facts) -> Facts:
     dockerfile = re.sub(r"\\\r?\n", " ", dockerfile)  # Join continued lines.
 
     build_arguments: dict[str, str] = {key: value for key, value in build.get("args", {}).items() if value}
-    # {the name of a stage, or else of its base image: its `Config`}. `stage` is the current one, and is the same dict
-    # as its entry in `stages`, so ENV and CMD change both.
+    # `stages` maps the name of each stage to its `Config`. A stage without a name is filed under its base image.
+    # `stage` is the `Config` that is being read. It is the very dict that `stages` holds, so changes show in both.
     stages: dict[str, Facts] = {}
     stage: Facts = {"Name": service.get("image", "")}
     for instruction, rest in re.findall(r"(?im)^\s*(arg|from|env|cmd) +(.*\S)", dockerfile):

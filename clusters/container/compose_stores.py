@@ -180,9 +180,9 @@ def is_replica(service: Settings) -> bool:
     replica_set = [
         name for name, definition in service.user_file["services"].items() if "--replSet" in str(definition)
     ]
-    return any(_REPLICA.search(line) for line in lines) or (
-        service.name in replica_set and len(replica_set) > 1
-    )
+    has_replica_setting = any(_REPLICA.search(line) for line in lines)
+    is_in_replica_set = service.name in replica_set and len(replica_set) > 1
+    return has_replica_setting or is_in_replica_set
 
 
 def login_of(service: Settings, protocol: Protocol) -> Login:
@@ -272,7 +272,7 @@ def _s3_login(service: Settings) -> Login:
 def _redis_login(service: Settings) -> Login:
     """Return the login of a Redis service, from its configuration files, its arguments and its variables."""
     get = partial(_variable, service)
-    # Later options win, and those of a configuration file come first.
+    # The last value of an option counts. The configuration files come first, so that the arguments override them.
     options = _options_of_redis_config(service) + service.arguments
     options += _split(get("REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"))
 

@@ -52,7 +52,8 @@ def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
     for entry, replies in stubs.items():
         host, port = split(entry)
         name = host.replace(".", "-")
-        port = port if port and port != 443 else 80  # The stub itself speaks plain HTTP.
+        if not port or port == 443:
+            port = 80  # The stub itself speaks plain HTTP.
         if name in services:
             raise ClusterError(
                 f"stubs has {host}, but there is a service or a stub {name} already; remove one"

@@ -150,8 +150,8 @@ def _extract_holder(definition: Facts, host_names: list[str], side: Facts) -> Fa
         holder["networks"][network] = {**(attachment or {}), "aliases": aliases}
     sysctls = definition.get("sysctls", {})
     holder["sysctls"] = {key: sysctls.pop(key) for key in list(sysctls) if key.startswith("net.")}
-    # Docker restarts a container in a new namespace, so a server needs no SO_REUSEADDR there. The holder's namespace
-    # stays, so it must not keep closed connections in TIME_WAIT.
+    # Docker normally restarts a container in a new network namespace, so a server can bind its port again even without
+    # SO_REUSEADDR. The holder's namespace survives restarts, so closed connections in TIME_WAIT would block that port.
     holder["sysctls"]["net.ipv4.tcp_max_tw_buckets"] = "0"
     return holder | {key: side[key] for key in ("image", "entrypoint", "cap_drop", "labels")}
 

@@ -81,7 +81,8 @@ def replace_mounts(file: Facts, empty: Collection[Path]) -> dict[str, list[Copy]
     covered_subfolders: dict[Path, set[Path]] = {}
     for _, service, mount, source in binds:
         covered_here = {source / subfolder for subfolder in _mounted_below(service, mount["target"])}
-        covered_subfolders[source] = covered_subfolders.get(source, covered_here) & covered_here
+        covered_subfolders.setdefault(source, covered_here)
+        covered_subfolders[source] &= covered_here
 
     copies: dict[str, list[Copy]] = {name: [] for name in file["services"]}
     filled_sources = set(empty)  # A shared volume is filled through only one of its containers.
@@ -95,8 +96,8 @@ def replace_mounts(file: Facts, empty: Collection[Path]) -> dict[str, list[Copy]
             volume = f"private-{hashlib.sha256(os.fsencode(source)).hexdigest()[:8]}"
             file.setdefault("volumes", {})[volume] = {}
             mount.pop("bind", None)
-            # "nocopy" keeps the engine from filling the volume with what the image has at that path. It is off for
-            # the folders in `empty`, which get no copy and so start as in a new container.
+            # The engine normally fills a new volume with what the image has at that path, and "nocopy" prevents that.
+            # The folders in `empty` do get the image's files, so that they start as they would in a new container.
             mount.update(type="volume", source=volume, volume={"nocopy": source not in empty})
             if source not in filled_sources and source.exists() and not mount.get("read_only"):
                 filled_sources.add(source)

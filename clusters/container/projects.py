@@ -40,7 +40,8 @@ def remove_project(client: DockerClient, project: str) -> list[str]:
 
         if time.monotonic() > deadline_s:
             miscounted = _miscounted_networks(client, filters)
-            if not miscounted or not all("has active endpoints" in str(refusal) for refusal in refusals):
+            all_blame_endpoints = all("has active endpoints" in str(refusal) for refusal in refusals)
+            if not (miscounted and all_blame_endpoints):
                 raise refusals[-1]
             warnings.warn(
                 f"the Docker engine refuses to remove {', '.join(miscounted)}, although no container uses it"

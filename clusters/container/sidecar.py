@@ -144,7 +144,9 @@ async def start_supervisor(
             stdout=asyncio.subprocess.PIPE,
             stderr=errors,
             limit=LINE_BYTES,
-            start_new_session=True,  # Ctrl-C is for the test, which then ends it in order
+            # In a session of its own, the supervisor does not get the terminal's Ctrl-C. Only the test gets that
+            # signal, and the test then shuts the supervisor down cleanly.
+            start_new_session=True,
         )
 
 
