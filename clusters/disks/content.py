@@ -55,8 +55,8 @@ class Content:
             return False
         durable_page = self.undo.get(last_page_start // PAGE_BYTES)
         if not durable_page:
-            solid_bytes = min(PAGE_BYTES, self.solid_bytes - last_page_start)
-            durable_page = os.pread(self.fd, solid_bytes, last_page_start)
+            durable_length = min(PAGE_BYTES, self.solid_bytes - last_page_start)
+            durable_page = os.pread(self.fd, durable_length, last_page_start)
         return not _ZEROS.startswith(durable_page)  # A page that holds only zeros has no block.
 
     def resize(self, size_bytes: int) -> None:
@@ -105,7 +105,7 @@ class Content:
         draw: chooses how many sectors of the unsynced writes survive. With None, no sector survives
         keeps_length: whether a file that has grown keeps its new length, so that its lost bytes read as zeros
 
-        `safe_bytes` becomes the file's length, and its data ends at `solid_bytes`. Between the two, it reads as zeros.
+        Afterwards the file is `safe_bytes` long. It has data up to `solid_bytes`, and reads as zeros from there on.
         """
         if keeps_length:
             self.safe_bytes = max(self.safe_bytes, self.size_bytes)
@@ -170,8 +170,9 @@ class Content:
         # Pages beyond `solid_bytes` are not saved, because a power failure turns them into zeros anyway.
         end_page = (min(end, self.solid_bytes) + PAGE_BYTES - 1) // PAGE_BYTES
         pages = range(start // PAGE_BYTES, end_page)
-        # Logs are often preallocated, and truncated at each start. The hole at their end reads as zeros, so saving
-        # it needs neither reads nor memory. Only a large range is searched for such a hole.
+        # Logs are often preallocated, and truncated at each start, so they end with a large hole. The pages of a hole
+        # read as zeros, so they can be saved without reading or storing them. We look for such a hole only if the
+        # range is large.
         hole_start = self.size_bytes
         if len(pages) > _READ_BYTES // PAGE_BYTES:
             data_ranges = self.written(pages.start * PAGE_BYTES)
@@ -179,11 +180,12 @@ class Content:
         for page in pages:
             if page in self.undo:
                 continue
-            # A page of the hole at the end is saved as zeros without a read, unless it is the last, partial page.
-            if hole_start <= page * PAGE_BYTES <= self.size_bytes - PAGE_BYTES:
+            page_start = page * PAGE_BYTES
+            is_whole_page = page_start + PAGE_BYTES <= self.size_bytes
+            if page_start >= hole_start and is_whole_page:
                 self.undo[page] = _ZEROS
             else:
-                self.undo[page] = os.pread(self.fd, PAGE_BYTES, page * PAGE_BYTES)
+                self.undo[page] = os.pread(self.fd, PAGE_BYTES, page_start)
 
     def _written_bytes(self, start: int, end: int) -> int:
         """Count the bytes in this range that a power failure would lose.
@@ -192,8 +194,9 @@ class Content:
         From that offset on, every byte counts.
         """
         count = max(0, end - max(start, self.safe_bytes))
-        for offset in range(start, min(end, self.safe_bytes), _READ_BYTES):
-            chunk = os.pread(self.fd, min(_READ_BYTES, min(end, self.safe_bytes) - offset), offset)
+        safe_end = min(end, self.safe_bytes)
+        for offset in range(start, safe_end, _READ_BYTES):
+            chunk = os.pread(self.fd, min(_READ_BYTES, safe_end - offset), offset)
             count += len(chunk.translate(None, b"\0"))
         return count
 

@@ -70,7 +70,11 @@ def damage(
 
     # A file is drawn by its amount of data. The weight falls steeply with each damage to the same kind of file, so
     # that a small file beside a long log is soon drawn too.
-    weights = [sum(pages.values()) / (1 + hit[kind_of(path)]) ** 5 for path, _, _, pages in candidates]
+    weights = []
+    for path, _, _, pages in candidates:
+        data_bytes = sum(pages.values())
+        earlier_damages = hit[kind_of(path)]
+        weights.append(data_bytes / (1 + earlier_damages) ** 5)
     path, node, content, pages = draw.choices(candidates, weights)[0]
     hit[kind_of(path)] += 1
 

@@ -242,7 +242,8 @@ class Disk:
         try:
             # `disarm` returns the crash point if the disk is already blocked there.
             is_blocked = self.disarm() is not None
-            # A thread whose call the disk holds cannot stop, so wait for the stop only if the disk is not blocked.
+            # A thread cannot stop while it waits for a call that the disk holds back. So we wait for the processes
+            # to stop only if the disk is not blocked.
             if not is_blocked:
                 # `stopping` stops the processes, and yields how long to sleep until it checks them again.
                 for wait_s in stopping(lambda: self._processes(programs)):

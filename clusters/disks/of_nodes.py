@@ -205,8 +205,8 @@ class Disks:
         """Return the host problem that caused a node's exit, or None. Uses the node's logs and exit code."""
         if not self.filled:
             return reason(logs, code)
-        # The logs cannot tell the fault from a host that is really full, so look at the host's disk.
-        # Other nodes log the error too, if the node with the full disk has sent it to them.
+        # A "disk full" error in the logs may come from our fault or from a host that is really full, so look at the
+        # host's disk. This holds for every node, because the node with the full disk may send its error to the others.
         disk = self._disks.get(node) or self._disks[min(self.filled)]
         return disk_trouble(disk.path.parent) or reason(logs, code, was_filled=True)
 

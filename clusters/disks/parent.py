@@ -42,7 +42,10 @@ def _kill_all() -> None:
 
 
 def _reap(process: subprocess.Popen[bytes]) -> None:
-    """Reap children until none is left, and then report the exit code of `process`. Kill the rest when it exits."""
+    """Reap children until none is left, and then report the exit code of `process`.
+
+    Once `process` has exited, all other descendants are killed.
+    """
     with contextlib.suppress(ChildProcessError):  # No child is left.
         while True:
             pid, status = os.wait()

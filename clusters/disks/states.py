@@ -180,7 +180,8 @@ class Crashed:
         states = list(dict.fromkeys([NOTHING, everything, *self._states(), only_journal]))
         usual_order = self._sampling_order(states, most, seed)
 
-        # The first state with zeros (no write has arrived) is always tried first. The others follow at random.
+        # Append the states with zeros. The first of them, in which no write has arrived, is always considered first.
+        # The others follow in random order.
         first_with_zeros = len(states)
         states += self._states_with_zeros()
         zeros_order = list(range(first_with_zeros, len(states)))
@@ -214,8 +215,9 @@ class Crashed:
             return len(sample) - size_before
 
         usual_count = add_to_sample(usual_order, most)
-        # The states with zeros get the places that are left, but at least their fixed share.
-        zeros_count = add_to_sample(zeros_order, max(most - usual_count, most // _ZEROS_SHARE))
+        # The states with zeros get the room that is left in the sample, but at least their fixed share of it.
+        zeros_limit = max(most - usual_count, most // _ZEROS_SHARE)
+        zeros_count = add_to_sample(zeros_order, zeros_limit)
         groups = list(sample.values())
         if displace:
             # `groups` has the usual states first, and then those with zeros. Drop the last usual ones, so that at most
@@ -243,7 +245,8 @@ class Crashed:
         order = list(range(len(states)))
         Random(seed).shuffle(order)
 
-        # A state that lacks one change tests that change's order with all later ones, so these get most of a sample.
+        # The "all but one" states are favoured, and get up to two thirds of the sample. Each of them tests at once
+        # what happens if all later changes reach the disk before the missing one.
         lacking_one = [
             index
             for index in order
@@ -293,7 +296,7 @@ class Crashed:
             copies[node].content = content
             durable_content.copy_to(content)
             if file := outcome.files.get(durable_content):
-                # A truncation that has survived removes the durable bytes beyond.
+                # If a truncation has reached the disk, the durable bytes after `solid_bytes` are gone.
                 content.resize(file.solid_bytes)
                 for sector, data in file.sectors.items():
                     content.write(sector * SECTOR_BYTES, data)
@@ -531,8 +534,10 @@ def _apply_write(file: _File, write: Write, state: State, position: int) -> tupl
     journaled = position < state.journal
     is_in_state = state.start <= position < state.end and not is_left_out
 
-    # These effects occur even if none of the write's bytes arrive: the journal may record a new size, a missing write
-    # keeps later ones from its sectors, and a new block is in place only if both the write and the journal arrive.
+    # A write has three effects even if none of its bytes arrive:
+    # - The journal may record a new size of the file.
+    # - If the write is left out, later writes to the same sectors cannot arrive either.
+    # - The write's new blocks stay unallocated, unless both the write and the journal arrive.
     if journaled:
         # `size_follows` is the size that the journal records even without the write's bytes, or 0 if there is none.
         file.size_bytes = max(file.size_bytes, write.size_follows)
@@ -568,11 +573,15 @@ def _apply_write(file: _File, write: Write, state: State, position: int) -> tupl
     has_all_sectors = len(sectors) == len(write.sectors)
     # An append of zeros changes no sector, but still grows the file.
     if journaled and (sectors or has_all_sectors):
-        end_sector = (write.end + SECTOR_BYTES - 1) // SECTOR_BYTES if has_all_sectors else sectors[-1] + 1
+        if has_all_sectors:
+            end_sector = (write.end + SECTOR_BYTES - 1) // SECTOR_BYTES
+        else:
+            end_sector = sectors[-1] + 1
         file.size_bytes = max(file.size_bytes, min(write.size_after, end_sector * SECTOR_BYTES))
     is_whole = has_all_sectors and file.size_bytes >= min(write.end, write.size_after)
     # A write that changes no sector counts as applied if it is whole.
-    return bool(sectors) or is_whole, is_whole
+    is_applied = bool(sectors) or is_whole
+    return is_applied, is_whole
 
 
 def _page_of(sector: int) -> int:

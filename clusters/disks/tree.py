@@ -200,8 +200,8 @@ class Tree:
                 self._settle(node)
             return
 
-        # There is one journal. It is committed as a whole if this node needs anything from it. A node without content,
-        # such as a directory, always does.
+        # All files share one journal, which can only be committed as a whole. The sync commits it if this node needs
+        # any of its entries. A node without content, such as a directory, is taken to need them always.
         has_changed_attributes = node in self.changed and not only_data
         if content is None or needs_new_blocks or content in self._resized or has_changed_attributes:
             self.write_journal()
@@ -287,7 +287,8 @@ class Tree:
             if node.content is not None:
                 data_ranges += [(path, node, start, end) for start, end in node.content.written()]
 
-        # `pick` points into the concatenation of all ranges. Rotate the list until it begins with that range.
+        # Think of all ranges as laid end to end, so that `pick` chooses one of their bytes. Rotate the list until the
+        # chosen byte is in the first range. `skip_bytes` is then its offset within that range.
         skip_bytes = int(pick * sum(end - start for _, _, start, end in data_ranges))
         while data_ranges:
             _, _, start, end = data_ranges[0]

@@ -140,10 +140,8 @@ class Unsynced:
         smallest_sizes: dict[Content, int] = {}
         for change in reversed(self.changes):
             if isinstance(change, Resize):
-                size_bytes = change.size_bytes
-                smallest_sizes[change.content] = min(
-                    smallest_sizes.get(change.content, size_bytes), size_bytes
-                )
+                smallest_later_size = smallest_sizes.get(change.content, change.size_bytes)
+                smallest_sizes[change.content] = min(smallest_later_size, change.size_bytes)
             elif isinstance(change, Write):
                 change.size_follows = 0  # This commit has made that size durable.
                 if change.content in smallest_sizes:

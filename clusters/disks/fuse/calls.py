@@ -59,7 +59,7 @@ def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None
     parts = [kind_of(UNNAMED)] if op == Op.TMPFILE else []
     if name_offset is not None:  # `node` is the directory of the named file.
         name = protocol.names(body[name_offset:])[0]
-        # A name that mkstemp has made up is random, so more of it is replaced in the pattern.
+        # The names that mkstemp makes up are random even where they look like words, and `kind_of` must know that.
         if op == Op.CREATE:
             temporary = is_mkstemp(body)
         else:

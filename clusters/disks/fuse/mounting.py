@@ -132,7 +132,7 @@ def find_way(directory: Path, *, private: bool) -> Way:
 def _try_direct_mount(directory: Path, *, private: bool) -> str:
     """Try to mount with the Direct backend, and return why that fails, or "" if it works.
 
-    The attempt runs in a child process, because a process cannot leave the namespaces again.
+    The attempt runs in a child process, because a private mount moves its process into new namespaces for good.
     """
     reader, writer = os.pipe()
     child = os.fork()

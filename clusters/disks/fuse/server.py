@@ -197,10 +197,12 @@ class Server:
             refuse = partial(_answer, device, request_id, errno.EIO)
             return Held(thread, carry_out, refuse)
 
-        # `call_name` is a name such as "rename dump.tmp" if this request can be a crash point. It is None if the
-        # request is not in CALLS, if the power is off, if the node is unknown, or if `name_call` rules it out.
-        node = self._nodes.get(node_id) if op in CALLS and not self.is_off else None
-        call_name = name_call(op, node, body, self._kinds) if node else None
+        # If this request can be a crash point, it gets a name such as "rename dump.tmp".
+        call_name = None
+        if op in CALLS and not self.is_off:
+            node = self._nodes.get(node_id)
+            if node is not None:
+                call_name = name_call(op, node, body, self._kinds)
 
         # `points.holds` counts the call. If the disk must block, it stores the result of `hold()` and returns True,
         # and the request is answered later. Every other request is carried out now.
