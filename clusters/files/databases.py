@@ -94,10 +94,9 @@ def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], _Rows,
             changed_rows = _changed_rows(connection, table, columns_by_side)
             if not changed_rows:
                 continue
-            key = _primary_key(columns_by_side.get("new", columns_by_side.get("old", [])))
-            key_is_rowid = (
-                "new" in columns_by_side and len(key) == 1 and _is_own_rowid(connection, table, key[0])
-            )
+            still_exists = "new" in columns_by_side
+            key = _primary_key(columns_by_side["new" if still_exists else "old"])
+            key_is_rowid = still_exists and len(key) == 1 and _is_own_rowid(connection, table, key[0])
             next_key = _next_key(connection, table, key[0], changed_rows) if key_is_rowid else None
             yield table, key, changed_rows, next_key
 

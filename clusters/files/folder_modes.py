@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 
 class FolderModes:
-    """Tracks modes. A new folder has none to go back to, because a reset does not remove it.
+    """Tracks the modes of folders. A reset leaves a new folder in place, and has no earlier mode to give it.
 
     changed: {path: its mode now} of the folders whose mode is not the first one
     new:     {path: its mode now} of the folders that were not there at the start

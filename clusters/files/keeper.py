@@ -106,7 +106,8 @@ class Keeper:
         size = self._contents.size(digest)
         if size <= _MAX_TEXT_BYTES:
             with contextlib.suppress(UnicodeError):
-                # A program that has kept its offset over a reset leaves a hole.
+                # If a reset has shortened a file that a program keeps open, the program's next write leaves a hole of
+                # zeros before the new line. Such zeros do not make the file binary.
                 text = re.sub(r"(?m)^\0+(?=[^\0])", "", self._contents.read(digest).decode())
                 if "\0" not in text:
                     return text, size
@@ -120,7 +121,7 @@ class Keeper:
 
 
 def main() -> None:
-    # This signal tells that a program wants a file on which we have a lease.
+    # The kernel sends SIGIO when a program opens a file on which we hold a lease (see `_is_open` in tree.py).
     signal.signal(signal.SIGIO, signal.SIG_IGN)
     keeper = Keeper()
     for line in sys.stdin:

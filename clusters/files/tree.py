@@ -71,8 +71,8 @@ class Tree:
         self.unreadable: dict[str, str] = {}
         self._folder_modes = FolderModes()
 
-        # Record the state at the start. `_touched_paths` lists the upper layer, and also fills `_stamps`. Only those
-        # files are stored now, because the originals of all others stay available in the lower layers.
+        # Record the state at the start. `_touched_paths` lists the upper layer, and also fills `_stamps`. Only the
+        # upper layer's files are stored now, because the lower layers never change and can be read later.
         paths = [path for path in self._touched_paths(thoroughly=True) if not self._is_unchanged_copy(path)]
         self._old_folders = {path for path, stamp in self._stamps.items() if stamp == _FOLDER}
         for path, stamp in self._stamps.items():
@@ -160,8 +160,11 @@ class Tree:
         folders = {str(folder) for path in versions for folder in Path(path).parents} - {"/"}
         for folder in folders:
             self._folder_modes.look(folder, self.layers.upper, self.layers.lowers)
+        # A folder above a reset file gets its first mode back, unless `versions` asks for a certain mode.
         modes = {
-            path: first_version for path, first_version, _ in self.changed_folders() if path[:-1] in folders
+            path: first_version
+            for path, first_version, _ in self.changed_folders()
+            if path.removesuffix("/") in folders
         }
         modes |= {path: version for path, version in versions.items() if version and path.endswith("/")}
         with self._in_programs_root():
@@ -197,8 +200,8 @@ class Tree:
             if stamp != _FOLDER and self.layers.root is not None:
                 touched |= self._paths_in_other_layers(path, is_replaced_folder=stamp == _REPLACED_FOLDER)
 
-        # A change of an SQLite journal is reported as a change of its database. Bytecode is left out, because Python
-        # compiles a module when a request or a fault first imports it.
+        # A change of an SQLite journal is reported as a change of its database. Python's bytecode is left out, since
+        # Python writes it whenever a module is first imported, which any request or fault may cause.
         return {
             self._database_of(path)
             for path in touched
