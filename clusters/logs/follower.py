@@ -23,10 +23,11 @@ if TYPE_CHECKING:
 # The folder of the copies, beside a node's saved output.
 FOLDER = "logs"
 LOOK_S = 0.2
-# Where a look is slow, as in containers, the pause after it is so many times as long, up to SLOWEST_S.
+# Reading the logs can be slow, as in containers. The pause after a read is this many times as long as the read took,
+# but at least LOOK_S and at most SLOWEST_S.
 PAUSE_TIMES = 10
 SLOWEST_S = 5.0
-# Of a line that matches, so much is kept in all, and before the match.
+# A matching line is cut to LINE_CHARACTERS. The text before the match is kept only if it has at most EARLY_CHARACTERS.
 LINE_CHARACTERS = 2000
 EARLY_CHARACTERS = 120
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
@@ -184,8 +185,8 @@ class _NodeLogs:
 def _around(match: re.Match[str]) -> str:
     """Return the log line that contains a match. If the match begins late in the line, omit the text before it.
 
-    Otherwise the match would not be visible in a headline. The line must not be cut anywhere else, because a secret
-    is not masked if its beginning or its name is missing.
+    A late match would otherwise not be visible in a headline. The line must not begin at any other place, because a
+    secret can be masked only if the line still has the secret's beginning and its name.
     """
     start = match.start() if match.start() > EARLY_CHARACTERS else 0
     return ("…" if start > 0 else "") + match.string[start : start + LINE_CHARACTERS].strip()

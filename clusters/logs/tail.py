@@ -14,9 +14,9 @@ from typing import BinaryIO, NamedTuple
 from crosswind.clusters.logs.files import Source
 
 CHUNK_BYTES = 2**20
-# A file that still has so many of the last bytes that were read has only grown.
+# We remember this many of the last bytes that we have read. If a file still has them in place, it has only grown.
 LAST_BYTES = 4096
-# So many files that are gone may come back under another name.
+# We remember this many of the files that have disappeared, because they may come back under another name.
 REMEMBERED = 32
 
 
@@ -95,7 +95,7 @@ class Tail:
         # Rotated files must come first, since their lines are older. Reverse order puts "a.log.1" before "a.log".
         changed_files = {name: files[name] for name in sorted(changed_names, reverse=True)}
         for name, file in self._opened(changed_files):
-            # A changed file may be a known one under a new name. Continue where the reading of that one ended.
+            # This may be a file that we have already read under another name. If so, continue where we left off.
             self._progress[name] = self._recognized(name, file)
             yield from self._read_rest(name, file, ended)
             is_rotated = name != self._log_of(name)
@@ -127,10 +127,11 @@ class Tail:
         marks = [_START]
         for progress in gone + same_log:
             shared_marks = progress.shared_with(file)
-            # If the file holds all that was read of the old one, it continues that one, and no line is lost.
+            # If this file holds all that was read of the old file, it continues the old file, so no line is lost.
             if shared_marks == progress.marks:
                 progress.complete = True
-            marks = max(marks, shared_marks, key=lambda candidate: candidate[-1].offset)
+            if shared_marks[-1].offset > marks[-1].offset:
+                marks = shared_marks
 
         end = marks[-1].offset
         start = file.seek(max(0, end - LAST_BYTES))
