@@ -97,9 +97,10 @@ def plan(
     store_port = store_ports(number)[-1]  # The last port is that of the S3 server.
     if one_address:
         ports = iter(range(_ONE_ADDRESS_PORT + number * _ONE_ADDRESS_PORTS, 2**16))
+        node_addresses = {node: ("127.0.0.1", next(ports)) for node in nodes}
+        store_addresses = dict.fromkeys(stores, ("127.0.0.1", store_port))
         return Book(
-            grpc={node: ("127.0.0.1", next(ports)) for node in nodes}
-            | dict.fromkeys(stores, ("127.0.0.1", store_port)),
+            grpc=node_addresses | store_addresses,
             http={node: ("127.0.0.1", next(ports)) for node in nodes},
             links={pair: ("127.0.0.1", next(ports)) for pair in dials},
         )
@@ -109,9 +110,10 @@ def plan(
     sites = dict.fromkeys([*nodes, *stores, *link_ends])
     index_of = {site: index for index, site in enumerate(sites, 1)}
     subnet = f"{NETWORK}.{number}"
+    node_addresses = {node: (f"{subnet}.{index_of[node]}", GRPC_PORT) for node in nodes}
+    store_addresses = {store: (f"{subnet}.{index_of[store]}", store_port) for store in stores}
     return Book(
-        grpc={node: (f"{subnet}.{index_of[node]}", GRPC_PORT) for node in nodes}
-        | {store: (f"{subnet}.{index_of[store]}", store_port) for store in stores},
+        grpc=node_addresses | store_addresses,
         http={node: (f"{subnet}.{index_of[node]}", HTTP_PORT) for node in nodes},
         links={
             (source, destination): (f"{subnet}.{100 + index_of[source]}", LINK_PORT + index_of[destination])

@@ -54,8 +54,6 @@ def excerpt(log: bytes, count: int) -> list[str]:
     lines = tail(log)
     last_lines = lines[-count:]
     crash_message = message(lines)
-    return (
-        last_lines
-        if crash_message in " ".join(map(str.strip, last_lines))
-        else [crash_message, "…", *last_lines]
-    )
+    if crash_message in " ".join(map(str.strip, last_lines)):
+        return last_lines
+    return [crash_message, "…", *last_lines]

@@ -29,7 +29,8 @@ LEAST_FREE_BYTES = 2**20
 LEAST_ADDRESSES_BYTES = 2**30
 # Exit codes of processes, and of containers, that SIGKILL has ended.
 SIGKILL = (-9, 137)
-# A server ends like this if another process tells it to: in order, or by SIGTERM, SIGINT or SIGHUP.
+# The exit codes of a server that another process has told to end. It exits cleanly, or dies of SIGTERM, SIGINT or
+# SIGHUP.
 _ASKED_TO_EXIT = (0, -15, 143, -2, 130, -1, 129)
 KILLED = "another process killed it, or the kernel did for lack of memory"
 DISK_FULL = "its disk is full"

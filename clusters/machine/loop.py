@@ -115,8 +115,9 @@ class VirtualLoop:
 
         Raises RestlessError if the simulated time stops advancing, and StormError if it advances too slowly.
         """
-        # Each round runs at most `most_events` events, and is slow if they take less than one simulated second. A
-        # single slow round is tolerated, unless it takes less than a millisecond. Two in a row are an error.
+        # Each round runs at most `most_events` events. A round is slow if the simulated time advances by less than a
+        # second during it. One slow round is tolerated, but two in a row are an error. A round in which the time
+        # advances by less than a millisecond is an error at once.
         was_slow = False
         while not task.done():
             since_ns = self.now_ns

@@ -17,7 +17,7 @@ from crosswind._log import log_command
 from crosswind.clusters.errors import ClusterError, HelperFailed, RequestTimedOut
 
 LINE_BYTES = 2**22
-# The last line of a harness that ends in order.
+# The harness sends this as its last line when it ends cleanly.
 GOODBYE = b"goodbye\n"
 
 Message = dict[str, Any]
@@ -199,10 +199,9 @@ def cancel_on_error(serving: asyncio.Task[Any]) -> None:
 
     def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        # Some errors are expected, and are only printed. For a task, these are OSError and ClusterError, because a task
-        # that watches a process may outlive it. For a callback, only a broken connection is expected. asyncio puts a
-        # "future" into the context if the error comes from a task.
-        is_from_task = "future" in context
+        is_from_task = "future" in context  # asyncio adds this key only if the error comes from a task.
+        # Expected errors are only printed. A task that watches a process may outlive that process, and then fails with
+        # OSError or ClusterError. In a callback, only a broken connection is expected.
         expected = (OSError, ClusterError) if is_from_task else ConnectionError
         if isinstance(error, Exception) and not isinstance(error, expected):
             traceback.print_exception(type(error), error, error.__traceback__)

@@ -142,7 +142,8 @@ def stopping(
         if not active and find() == tree:
             return
 
-        # A child waits for its parent to stop, but not for ever, because the parent may be unable to stop.
+        # A child gets its signal only after its parent has stopped. A parent may be unable to stop, so after
+        # PARENT_FIRST_S all processes get the signal.
         ignores_parents = waited_s > PARENT_FIRST_S
         due = [
             pid for pid, parent in tree.items() if pid in active and (ignores_parents or parent not in active)

@@ -46,7 +46,8 @@ def temporary(*, in_memory: bool = False) -> TemporaryDirectory[str]:
             if Path(directory.name).exists():
                 _leave_when_asked()
                 return directory
-        directory.cleanup()  # before we had its lock, another process took it for abandoned and removed it
+        # Before we had locked the directory, another process took it for abandoned and removed it. Try again.
+        directory.cleanup()
 
 
 def clear(within_s: float = 0.0, parent: int | None = None) -> None:
