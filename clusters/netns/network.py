@@ -139,9 +139,11 @@ class Links(ABC):
 
         If b is CLIENTS, reset the connections in the node's namespace instead, so that the clients receive a TCP reset.
         """
-        # A reset ends both directions of a connection, so each pair of ends is handled once, by its first link.
+        # A reset ends both directions of a connection, so (a, b) and (b, a) need only one reset. Of the two, the link
+        # that comes first in `links` is kept, and gets the count.
         distinct_links = {frozenset(link): link for link in reversed(links)}.values()
-        link_names: dict[str, dict[str, str]] = {}  # {node: {peer: the name of their link}}
+        # {the node in whose namespace connections are reset: {peer: the name of their link}}
+        link_names: dict[str, dict[str, str]] = {}
         for a, b in distinct_links:
             if b == CLIENTS:
                 link_names.setdefault(a, {})[b] = f"{a}->{b}"

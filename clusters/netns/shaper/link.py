@@ -109,8 +109,7 @@ class Link:
         elif self._is_cut(headers):
             self._withhold(packet, headers)
         elif self._is_hit_by("loss", headers):
-            # Only a packet that a program has caused counts as evidence, and a bare ACK does not.
-            self.counts["loss"]["dropped"] += 1 if headers.says_something else 0
+            self.counts["loss"]["dropped"] += _evidence(headers)
             packet.drop()
         else:
             wait_s = self._wait_for_rate(packet, headers)
@@ -134,7 +133,8 @@ class Link:
         after each loss. So if no packets were kept, a connection could stay silent after the heal for as long as the
         cut had lasted.
         """
-        # On a link that the harness polls, a bare ACK may belong to the harness, so it is no evidence of the cut.
+        # Blocked bytes are the evidence that the cut had an effect. On a link that the harness polls, a bare ACK is
+        # not counted, because it may belong to one of the harness' own connections.
         if headers.says_something or not self._polled:
             self.counts["cut"]["held_bytes"] += packet.size
         if self.faults["cut"] == "refused":
@@ -155,7 +155,7 @@ class Link:
         """Return whether a fault hits this packet."""
         if fault not in self.faults:
             return False
-        self.counts[fault]["packets"] += 1 if headers.says_something else 0
+        self.counts[fault]["packets"] += _evidence(headers)
         return bool(self._generators[fault].random() < self.faults[fault])
 
     def _draw_delay(self, headers: Headers) -> float:
@@ -171,8 +171,7 @@ class Link:
             return 0.0
         counts = self.counts["rate_bytes_s"]
         now_s = self._loop.time()
-        # Only the packets that a program has caused are counted.
-        evidence = 1 if headers.says_something else 0
+        evidence = _evidence(headers)
         counts["packets"] += evidence
         if self._busy_until_s > now_s + BACKLOG_S:
             counts["dropped"] += evidence
@@ -198,7 +197,8 @@ class Link:
                 self._arrival_timer = self._loop.call_at(due_s, self._arrive)
                 return
             self._in_flight.popleft()
-            # A packet without headers was sent while the link had no fault. It is spared, and so is a bare ACK.
+            # `headers` is None if the packet was sent while the link had no fault. The faults below spare such a
+            # packet, and they also spare a bare ACK.
             if headers is None or not headers.says_something:
                 packet.accept()
             elif self._begins_reply(headers) and self._is_hit_by("lose-reply", headers):
@@ -253,4 +253,10 @@ class Link:
     def _deliver(self, packet: Packet, headers: Headers) -> None:
         packet.accept()
         if self._is_hit_by("duplicate", headers):
-            self.counts["duplicate"]["duplicated"] += 1 if packet.repeat(headers) else 0
+            was_repeated = packet.repeat(headers)
+            self.counts["duplicate"]["duplicated"] += 1 if was_repeated else 0
+
+
+def _evidence(headers: Headers) -> int:
+    """Return what a packet adds to a fault's counter: 1 if a program has caused it, and 0 for a bare ACK."""
+    return 1 if headers.says_something else 0

@@ -160,9 +160,12 @@ class Queues:
             if kind == PACKET:
                 callback = self._callbacks[message[_QUEUE_NUMBER]]
                 callback(Packet(self, message))
-            elif -negative_errno != errno.ENOENT:
-                # Any other message is an error. ENOENT is harmless: the packet has vanished with its device.
-                raise OSError(-negative_errno, os.strerror(-negative_errno))
+                continue
+
+            # Any other message reports an error. ENOENT is harmless: the packet has vanished with its device.
+            error_number = -negative_errno
+            if error_number != errno.ENOENT:
+                raise OSError(error_number, os.strerror(error_number))
 
     def send(self, kind: int, queue: bytes, attributes: bytes) -> None:
         if self._callbacks:  # There are none after `close`.

@@ -143,7 +143,8 @@ class Shaper:
         unpolled_ms = 1e3 * unpolled_s - TICK_MS  # The kernel's `idle_ms` may be wrong by one tick.
         for address, idle_ms in self._shaped_ends[node].connections.reset(peer_by_address, self._spared):
             peer = peer_by_address[address]
-            if peer != CLIENTS or idle_ms < unpolled_ms:
+            may_belong_to_harness = peer == CLIENTS and idle_ms >= unpolled_ms
+            if not may_belong_to_harness:
                 counts[peer] += 1
         return counts
 
