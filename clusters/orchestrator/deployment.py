@@ -117,7 +117,8 @@ class Deployment:
         with contextlib.suppress(ClusterError):
             incoming_links = [(src, dst) for src, dst in self.cut_from if dst == site]
             counts = await self.firewall.counts(incoming_links)
-            # The new counters will start at 0, so the baseline is lowered by what was counted until now.
+            # A cut's evidence is the current counter minus the baseline. The next container's counters will start at
+            # 0, so the baseline is lowered by the same amount, and the evidence stays as it is.
             for link, (held_bytes, passed_bytes) in counts.items():
                 held_before, passed_before = self.cut_from[link]
                 self.cut_from[link] = held_before - held_bytes, passed_before - passed_bytes

@@ -140,11 +140,11 @@ class DockerCluster(Observed, HasDisks):
         deployment = Deployment(engine, slot, self._data_dir, self.nodes, self.workers)
         self._up = deployment
         if self._disks:
-            # A disk fault may crash a node, so the disks and the containers must know of each other. The disks call
-            # `look` to find out whether a node has exited.
+            # An exit that a disk fault explains is no crash. So the containers ask the disks about each exit, and the
+            # disks call `look` to record earlier exits before such a fault begins or ends.
             deployment.containers.disks = self._disks
             self._disks.look = deployment.containers.note_crash
-        # These two are shared with the containers, which keep them up to date.
+        # `starts` and `exits` are shared with the containers, which keep them up to date.
         self.starts = deployment.containers.starts
         self.exits = deployment.containers.exits
 
@@ -383,7 +383,8 @@ class DockerCluster(Observed, HasDisks):
         override_files = []
         if self._disks:
             await self._disks.mount({node: self._data_dir / node for node in self.nodes})
-            # Each log gets a directory on its disk. The engine refuses the directory if it cannot see the disk.
+            # Each node's log gets a subdirectory on the node's disk. If the engine cannot see the disk's mount, it does
+            # not find that subdirectory either, and refuses to create the container.
             logs = {node: self._data_dir / node / "log" for node in self.nodes}
             for directory in logs.values():
                 directory.mkdir()

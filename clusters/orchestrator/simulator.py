@@ -63,7 +63,7 @@ LOOK_NS = 250 * MS
 # How often workers send heartbeats, and how soon they try again after a failed call, its time included.
 HEARTBEAT_S = 5.0
 RETRY_S = 3.0
-# After one in so many runs, a node's state machine gets entries for which a run is too short.
+# After one in this many runs, a copy of a node's state machine gets many more entries than a run has time for.
 LONG_LIFE_EVERY = 16
 # A range of election timeouts counts as wide from this width on. In a narrow range, votes split more often.
 WIDE_MS = 200
@@ -206,8 +206,9 @@ class SimCluster(Harms):
             node.close()
 
         # Some bugs of the state machine show only after more entries than a run has. So for one seed in
-        # LONG_LIFE_EVERY, `lives_on` applies many more entries to a copy of one node's state machine. That node must be
-        # up to date: `told` is the highest index that any node has applied.
+        # LONG_LIFE_EVERY, `lives_on` applies many more entries to a copy of one node's state machine. We choose a node
+        # that is up to date, which means that it has reached `watching.told`, the highest index that any node has
+        # applied.
         has_just_completed = not (was_stopped or self.loop.is_halted)
         if self.watching is not None and self.seed % LONG_LIFE_EVERY == 0 and has_just_completed:
             for node in self._nodes.values():

@@ -171,7 +171,7 @@ class Checks:
         if replica is None or self._node.paused:
             return
         status = replica.status()
-        # The result says how these numbers differ from what the node really did. It is "" if they agree.
+        # `tells` returns a text that says how these numbers differ from what the node really did, or "" if they agree.
         difference = self._watching.tells(
             self._node.name, status.term, status.last_log_index, status.commit_index
         )

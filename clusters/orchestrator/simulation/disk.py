@@ -126,7 +126,8 @@ class SimDisk:
         are made slow, to imitate a large state.
         """
         self.saves = True
-        # One draw of 64 bits decides whether the save is slow, how slow, and when the state is encoded.
+        # A single draw of 64 bits decides three things: whether the save is slow, how much longer it then takes, and
+        # whether the state is encoded at once.
         random_bits = self._save_draws.bits()
         at_ns = self._loop.now_ns + self._draw_sync_ns()
         if random_bits % SLOW_SAVE_EVERY == 0:
@@ -177,7 +178,7 @@ class SimDisk:
         self.synced = len(self.frames)
         self._durable_snapshot = self.snapshot
 
-        # If the log does not fit the snapshot, `settle` returns a record that replaces the whole log by one that does.
+        # If the log does not fit the snapshot, `settle` returns a Rewrite record, which replaces the whole log.
         rewrite = wal.settle(path, recovered, self.snapshot)
         if rewrite is not None:
             self.frames = [Frame([rewrite])]
@@ -205,7 +206,8 @@ class SimDisk:
             # Imitate a restart on two copies of the log: one becomes the node's memory, the other its disk.
             in_memory = self._read_back()
             on_disk = self._read_back()
-            # A log that has the snapshot's last entry keeps its later entries. Any other is discarded (Raft, 7).
+            # If the log has the snapshot's last entry, it keeps the entries after it. Otherwise the whole log is
+            # discarded (Raft, 7).
             log_continues_snapshot = on_disk.log.term_at(snapshot.index) == snapshot.term
             expected_last = on_disk.log.last_index if log_continues_snapshot else snapshot.index
             # `settle` fits the log in memory to the snapshot, and returns the record to write to the disk, if any.
@@ -270,8 +272,8 @@ class SimDisk:
             self.snapshot = self._durable_snapshot = None
             return lost_bytes
 
-        # A rename that is not synced yet is undone in half of the cases. The snapshot and a rewritten log are each
-        # put in place by a rename.
+        # A new snapshot and a rewritten log are each put in place by a rename. If that rename is not synced yet, the
+        # power failure undoes it in half of the cases.
         if self.snapshot is not self._durable_snapshot and self._draws.below(2):
             self.snapshot = self._durable_snapshot
         if replaced_frames is not None and self._draws.below(2):

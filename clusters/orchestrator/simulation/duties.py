@@ -25,8 +25,8 @@ from crosswind.system.orchestrator.raft.records import Snapshot
 from crosswind.system.orchestrator.raft.roles import Ballot, State
 
 SECOND_NS = 1_000 * MS
-# A follower that answers is behind for so long only if its leader does not send what it lacks. A slow disk takes
-# up to 3 s to sync a message's entries.
+# If a follower keeps answering but stays behind for this long, its leader is not sending the entries that it lacks.
+# The limit leaves room for a slow disk, which takes up to 3 s to sync the entries of a message.
 BEHIND_NS = 5 * SECOND_NS
 # The most often that a leader sends one snapshot within a second; it should wait for a second each time.
 SNAPSHOTS = 4
@@ -127,8 +127,8 @@ class Duties:
         if core is None:
             return
         now_ns = self._node.local_ns()
-        # A node may delay a reply until its writes are synced. A mark is a position in the sequence of its writes, so
-        # `durable_mark >= mark` means that all are synced. If no message waits to be sent either, no reply may be owed.
+        # A node may delay a reply until its writes are synced. Once all writes are synced and no message waits to be
+        # sent, it must have answered every earlier request. A mark is a position in the sequence of its writes.
         owes_reply = self._unanswered_since_ns.get(src)
         if owes_reply and core.durable_mark >= core.mark and not self._holds_messages(core):
             self._report("unanswered", f"did not answer a message of {src}, though its disk has everything")
@@ -193,8 +193,9 @@ class Duties:
         if core.state is State.LEADER and self._leading_term is None:
             return  # The node is newly elected, and its followers are not tracked yet.
 
-        # A follower that is installing a snapshot up to `installing_index` (0 if none) needs the entries after it
-        # next. The leader must keep them, unless they are so many that another snapshot is justified.
+        # After a follower has installed a snapshot, it needs the entries that follow that snapshot. The leader must
+        # keep these entries, unless there are so many that sending another snapshot is justified.
+        # `installing_index` is the snapshot's last entry, or 0 if the follower is not installing a snapshot.
         for peer, follower in self._followers.items():
             removed_needed_entries = 0 < follower.installing_index < log.base_index
             if removed_needed_entries and log.last_index - follower.installing_index < LEAST_FOR_SNAPSHOT:
@@ -316,9 +317,8 @@ class Duties:
             self._scanned_index = core.log.last_index
             self._ticked_ns = now_ns
             self._has_ticked = False
-            self._followers = (
-                {peer: _Follower(now_ns, now_ns) for peer in core.peers} if acts_as_leader else {}
-            )
+            followers = core.peers if acts_as_leader else ()
+            self._followers = {peer: _Follower(now_ns, now_ns) for peer in followers}
         return core
 
     def _check_step_down(self, core: RaftNode, led_term: int, led_for_ns: int) -> None:
@@ -421,7 +421,8 @@ class Duties:
         recent = follower.snapshots  # It keeps only the last SNAPSHOTS + 1 sends.
         recent.append((now_ns, index))
         oldest_ns, oldest_index = recent[0]
-        if len(recent) > SNAPSHOTS and now_ns - oldest_ns < SECOND_NS and oldest_index == index:
+        has_sent_too_many = len(recent) > SNAPSHOTS and now_ns - oldest_ns < SECOND_NS
+        if has_sent_too_many and oldest_index == index:
             self._report(
                 "message-storm",
                 f"as the leader it sent {peer} the snapshot up to entry {index} {len(recent)} times within a second",

@@ -121,7 +121,8 @@ class _SimChildren(Children):
 
     async def discard(self, assignment: pb.Assignment) -> None:
         await self._take(STORE_MS)
-        # The real worker only tries, and the store that has failed the attempt often fails this too.
+        # The removal succeeds in only half of the cases. The real worker does not insist on it, and a store that has
+        # made the attempt fail often makes the removal fail too.
         if self._draws.below(2):
             self._bucket.remove(info.key for info in self._bucket.objects(assignment.attempt_prefix))
 
@@ -160,6 +161,7 @@ class _SimChildren(Children):
         """Let a request to the store take its time. Return whether the store has confirmed it."""
         await self._take(STORE_MS)
         is_confirmed = self._draws.below(FAILED_UPLOAD_EVERY) != 0
+        # A request that the store has not confirmed still takes effect in half of the cases.
         if is_confirmed or self._draws.below(2):
             change()
         if self._draws.below(STALL_EVERY) == 0:

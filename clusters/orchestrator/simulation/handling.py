@@ -88,8 +88,9 @@ class Handling:
             if core.state is not State.LEADER:
                 self._election_due_before_ns = core.election_due_ns
             if message.pre_vote:
-                # A reply does not show which request it answers. So a refusal is required only if the node had a
-                # leader at every request of this election.
+                # A node that hears from a leader must refuse a pre-vote. A candidate may ask several times, and a reply
+                # does not show which request it answers. So we require a refusal only if the node had a leader at
+                # every request of this election.
                 election = src, message.term
                 had_leader_so_far = self._must_refuse_pre_vote.get(election, True)
                 self._must_refuse_pre_vote[election] = had_leader_so_far and self._hears_leader(core)
@@ -106,7 +107,8 @@ class Handling:
         if core is None:
             return
         term = core.current_term
-        # A newer term must be adopted, except that of a pre-vote, which no node may have entered yet.
+        # A node must adopt any newer term that it sees. The term of a pre-vote is an exception, because it is only
+        # proposed, and perhaps no node has entered it.
         if message.term > term and not _is_hypothetical(message):
             self._report("term-ignored", f"stays in term {term} after a message of term {message.term}")
 

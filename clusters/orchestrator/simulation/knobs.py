@@ -10,23 +10,24 @@ from typing import Any
 MS = 1_000_000
 BATCHES = (1, 3, 64)
 FASTEST_ELECTION_MS = 300
-# With the narrow range, votes split. With 10 ms instead of 50, they would split for minutes even in a
-# correct Raft.
+# The narrow range of timeouts, 300 to 350 ms, causes split votes. If it were 10 ms wide instead of 50, votes would
+# split for minutes even in a correct Raft.
 SLOWEST_ELECTION_MS = (350, 600)
 SYNC_MS = (0.5, 80.0)
 DRIFT = 0.05
 KEYS = (1, 2, 4)
-# Half of the clusters take snapshots, which the few entries of a run would not cause.
+# The number of entries after which a node takes a snapshot. A run has too few entries to reach the default of 50,000,
+# so half of the clusters get a small number.
 SNAPSHOTS = (4, 25, 50_000, 50_000)
-# Some clusters reach their limits, which the small load would not cause: a full window of messages, and commands
-# that are larger than a message should be.
+# The load of a run is too small to reach the default limits, so some clusters get low ones. Their window of messages
+# in flight then fills up, or a single command exceeds the size limit of a message.
 INFLIGHT = (2, 64)
 BATCH_BYTES = (40, 1 << 20, 1 << 20)
 TICK_MS = 2_000
 # The share of clusters whose clocks do not drift. In them, periodic events that coincide once keep coinciding.
 STEADY = 0.35
-# One in this many clusters runs the real asyncio shell around its replicas. It is odd, so that all
-# properties that alternate with the seed meet it.
+# One in this many clusters runs the real asyncio shell around its replicas. The number is odd, so that the shell is
+# combined with both values of each property that alternates with the seed.
 SHELL_EVERY = 31
 LONGEST_MS = 60_000
 # {knob: the range of its numbers}. Other knobs range from 0 to LONGEST_MS.
@@ -143,7 +144,8 @@ def _is_in_range(name: str, value: Any) -> bool:
         return False
     if name == "election_ms":
         return len(numbers) == 2 and numbers[0] <= numbers[1]
-    return isinstance(value, int) or not isinstance(_DEFAULTS[name], int)
+    needs_integer = isinstance(_DEFAULTS[name], int)
+    return isinstance(value, int) or not needs_integer
 
 
 def _has_type_of(value: Any, default: Any) -> bool:

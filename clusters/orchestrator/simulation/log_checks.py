@@ -23,7 +23,8 @@ class Claims:
     def __init__(self, node: Watched, watching: Watching) -> None:
         self._node = node
         self._watching = watching
-        # These two say what the node's outstanding replies must contain, by (leader, term, previous entry's index).
+        # The next two dicts say what the node's outstanding replies must contain. Their keys are
+        # (leader, term, index of the entry before the message's entries).
         # For each message that the node must accept: the last entry that it must acknowledge.
         self._expected_acknowledgements: dict[tuple[str, int, int], list[int]] = {}
         # For each message that the node must refuse: the conflict hint that it must give.

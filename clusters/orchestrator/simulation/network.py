@@ -26,7 +26,7 @@ KEEPALIVE_NS = 500 * MS
 KEEPALIVE_BYTES = 17
 # If packets are cut in one direction, the other stops after this time, since it gets no acknowledgements.
 SILENT_NS = 500 * MS
-# How many messages a cut holds back, the newest, to release them when it ends.
+# A cut keeps this many of the newest messages, and may deliver them when it ends.
 HELD = 64
 # The largest delay of a reordered message.
 LATE_NS = 400 * MS
@@ -190,8 +190,8 @@ class Network:
             counts.corrupted += 1
             return True
 
-        # A duplicate or a reordered message comes late by a share of LATE_NS. The draw for corruption is reused as
-        # that share, because all 64 bits are taken.
+        # A duplicate or a reordered message is late by a random fraction of LATE_NS. All 64 bits are already in use, so
+        # `corrupt_draw` also serves as that fraction.
         late_arrival_ns = now_ns + delay_ns + LATE_NS * corrupt_draw // SCALE
         if _hits(faults.get("duplicate"), duplicate_draw):
             counts.duplicated += 1

@@ -335,8 +335,10 @@ class SimNode:
         def answer(response: Any) -> None:
             pending = self._unanswered.pop(number, None)
             if pending is None:
-                # The request has been answered before. Report that as a violation, unless a crash has answered it.
-                if checks is not None and self.replica is not None and self.boot == boot:
+                # The request has been answered before. That is a violation, unless the node has crashed since, because
+                # a crash answers all open requests with an error.
+                has_crashed_since = self.replica is None or self.boot != boot
+                if checks is not None and not has_crashed_since:
                     checks.object("answered-twice", f"answered the same {method} request twice")
                 return
             arrived_ns, send_reply = pending
@@ -389,8 +391,8 @@ class SimNode:
                 response = call_error(response.code, response.details, response.metadata)
             answer(response)
 
-        # Whether the command has entered the log. `submit` may refuse it and call `on_outcome` at once, while this is
-        # still False.
+        # Whether the command has entered the log. If `submit` refuses the command, it calls `on_outcome` before it
+        # returns, so `on_outcome` then sees False.
         was_appended = False
 
         def on_outcome(outcome: Outcome | ReadOutcome) -> None:

@@ -90,8 +90,8 @@ class Probes:
         self._was_up_to_date[election] = self._was_up_to_date.get(election, False) or is_up_to_date
         self._first_request_ns.setdefault(election, self._node.local_ns())
 
-        # The node owes its vote only if it had to grant every request so far. None records that it does not, and a
-        # later request cannot change that, because `setdefault` keeps the None.
+        # The node owes this candidate its vote only if it had to grant each of the candidate's requests in this term.
+        # Once it was allowed to refuse a request, the entry is None for good, because `setdefault` does not replace it.
         vote_key = candidate, request.term, self._node.boot
         is_free_to_vote = request.term > core.current_term or core.voted_for in (None, candidate)
         if request.term >= core.current_term and is_up_to_date and is_free_to_vote:
@@ -165,7 +165,8 @@ class Probes:
         if node.replica is None:
             return
         core = node.replica.node
-        # A tenure is one leadership. `_last_tenure` is None if the node did not lead when its timer last fired.
+        # A tenure is the time in which the node leads one term. `_last_tenure` is the tenure in which the timer last
+        # fired, or None if the node did not lead then.
         tenure = node.boot, core.current_term
 
         if core.state is not State.LEADER:
