@@ -120,7 +120,7 @@ class Child:
         """Read the command's exit code, or else the end of the stream, which means that the reaper has exited."""
         if message := self._socket.recv(16):
             command_code = int(message)
-            # If the command may have left a daemon, its exit is not the node's. Then wait for the reaper's exit.
+            # If the command may have left a daemon behind, the node is still running. It ends when the reaper exits.
             may_have_daemonised = self._daemons and command_code == 0 and not self.expected
             if not may_have_daemonised:
                 self._note_exit(command_code)
@@ -136,11 +136,12 @@ class Child:
             _, status = os.waitpid(self._reaper_pid, 0)
             code = os.waitstatus_to_exitcode(status)
             # Like a shell, the reaper reports signal N as 128 + N. Convert that to -N, as `subprocess` reports it.
-            if 128 < code < 128 + signal.NSIG:
-                code = -(code - 128)
+            signal_number = code - 128
+            if 0 < signal_number < signal.NSIG:
+                code = -signal_number
         elif code:  # the reaper has failed or was killed, so it may have left processes behind
             strays.kill_nodes_in(self._directory)
-        # If the command's exit has not been noted, as after it has left a daemon, the reaper's code is the node's.
+        # The node may have no exit code yet, for example if its command has left a daemon. It then gets the reaper's.
         if self.code is None:
             self._note_exit(code)
 

@@ -14,10 +14,11 @@ from crosswind.clusters.process.processes import Processes
 if TYPE_CHECKING:
     from crosswind._records import ThrottleReport, ThrottleReports
 
-# A node runs for so long at a time. Where this host lets it run longer, the next stop is longer, up to a limit.
+# A node runs for SLICE_S at a time. If the host is late in stopping the node, the following stop is longer to make up
+# for that, but at most LONGEST_STOP_S.
 SLICE_S = 0.005
 LONGEST_STOP_S = 0.5
-# `slow_down` returns after so many slices, or after so long.
+# `slow_down` returns when the node has run FIRST_SLICES slices, or at the latest after FIRST_S.
 FIRST_SLICES = 2
 FIRST_S = 2.0
 
@@ -82,7 +83,7 @@ class Throttles:
             await asyncio.sleep(SLICE_S)
             stopped_at_s = await self._stop(name)
             ran_s = stopped_at_s - began_at_s
-            # Stop for so long that the running time is `share` of the whole.
+            # Keep the node stopped until its running time is only the fraction `share` of this whole round.
             due_stop_s = ran_s * (1 - throttle.share) / throttle.share
             await asyncio.sleep(min(due_stop_s, LONGEST_STOP_S))
 

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 # How often we look for new processes.
 FOLLOW_S = 0.2
-# A node may recover within that time. So we look more often while it is down, and for so long afterwards.
+# A restarted node may finish its recovery within FOLLOW_S, and would do so with a correct clock. So we look every
+# EAGER_S while the node is down, and for STARTS_S after its start.
 EAGER_S = 0.005
 STARTS_S = 0.5
 REMEDIES = {
@@ -183,8 +184,8 @@ class WallClocks:
             for wait_s in stopping(lambda: ancestry):
                 await asyncio.sleep(wait_s)
             deadline_s = time.monotonic() + SIGNAL_OBEYED_S
-            # Wait until patching is safe. The state is "running" until the process has stopped. It is then "inside"
-            # if a thread has stopped within the bytes to patch, and otherwise "free", which means safe to patch.
+            # Wait until the state is "free", which means that patching is safe. The state "running" means that the
+            # process has not stopped yet, and "inside" that a thread has stopped within the bytes to patch.
             while True:
                 state = clock.state()
                 if state == "free":
