@@ -224,7 +224,11 @@ class Doors(Routes):
             self._carry(caller, source, node, real)
 
     def _carry(self, caller: socket.socket, source: str | None, node: str, real: Address) -> None:
-        host = None if (source, node) in self._anonymous else self._public_hosts.get(source or CLIENT)
+        """Connect a caller to a node's real address. `source` is None if the caller could not be identified."""
+        # The server normally sees the calling node's public address. With None, it sees the default source address.
+        source_host = None
+        if (source, node) not in self._anonymous and real not in self._refusing_servers:
+            source_host = self._public_hosts.get(source or CLIENT)
         if source is None:
             source = self._peer_with_worst_faults(node)
         self.carry(
@@ -232,7 +236,7 @@ class Doors(Routes):
             source,
             node,
             real,
-            source_host=None if real in self._refusing_servers else host,
+            source_host=source_host,
             on_refused=lambda: self._refusing_servers.add(real),
         )
 

@@ -33,7 +33,8 @@ _NEEDS_PASSWORD = b"\1\4"
 # The client's request for the server's RSA key.
 _SEND_PUBLIC_KEY = b"\2"
 _SHA1_BYTES = 20
-# The server's turn is over unless it has only said that it knows the password's hash, since OK follows that.
+# Matches the replies after which the server waits for us: a switch of method, a request for the password, or its public
+# key. It does not match _HASH_IS_CACHED, because the server goes on to send its verdict after that.
 _MYSQL_TURN = rb"(?s)^.{4}(\xfe|\x01\x04|\x01-.*END PUBLIC KEY-+\n)"
 
 

@@ -85,7 +85,7 @@ class Network:
             holding_count = sum(_has_held(link) for link in links)
             if holding_count == len(links):
                 return
-            if holding_count and not holding_before:
+            if holding_count and not holding_before:  # The first link has just begun to hold traffic back.
                 deadline_s = min(deadline_s, loop.time() + CUT_SEEN_BY_ALL_S)
             holding_before = holding_count
             await asyncio.sleep(0.01)

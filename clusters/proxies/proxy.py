@@ -126,7 +126,10 @@ class Connection:
         return flow
 
     def _sift(self, side: Side, flow: Flow, data: bytes) -> None:
-        """Pass the bytes that a flow has read through the tap. Dial again if they refuse our source address."""
+        """Pass the bytes that a flow has read through the tap.
+
+        If the bytes are the server's refusal of our source address, connect again from another address instead.
+        """
         if self._opening and side == "reply" and self._opening.is_refused(data):
             self._redial(bytes(self._opening.sent))
             return
@@ -343,7 +346,7 @@ class Connection:
             self.reset()
             return
 
-        # The sender has closed its direction in order. The other direction may go on.
+        # The sender has closed its direction cleanly, with a FIN. The other direction may go on.
         self._finished_flows.append(flow)
         if len(self._finished_flows) == 2:
             self._close()

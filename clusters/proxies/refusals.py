@@ -33,6 +33,7 @@ class Opening:
         by_mysql = answer[4:7] == _MYSQL_HOST_NOT_PRIVILEGED  # after the packet's header
         if self._can_retry and (by_redis or by_postgres or by_mysql):
             return True
-        self._can_retry &= answer == _PLAIN_TEXT
+        if answer != _PLAIN_TEXT:
+            self._can_retry = False
         self.sent.clear()
         return False

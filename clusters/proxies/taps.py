@@ -176,8 +176,8 @@ class Trap:
             return False
         if not (self._is_at_side(piece) and piece.matches(self.at, exact=self.exact)):
             return False
-        # Normally only the exchanges count that this kind of fault can hit. With an exact name all of them count, so
-        # that "the nth" is the same exchange for every kind of fault.
+        # Normally an exchange counts towards `nth` only if this kind of fault can hit it. If `at` is an exact label,
+        # every matching exchange counts, so that "the nth" means the same exchange for every kind of fault.
         can_strike = self._can_strike(piece)
         if can_strike or self.exact:
             self._matched.add(piece.exchange.number)
@@ -325,7 +325,8 @@ class Taps:
     def _fire_trap(self, link: Pair, piece: Piece) -> Trap | None:
         """Fire the first armed trap that strikes this piece, and return it. A trap that kills a node does so here."""
         for number, trap in self.armed.items():
-            # An exact aim without an operation fits all operations, unless some exchanges have just that label.
+            # A trap at "POST /graphql" normally also matches "POST /graphql (mutation Pay)". But if the trap is exact
+            # and the link has had exchanges with just the label "POST /graphql", it is meant for those alone.
             aims_at_plain_label = (
                 trap.exact and piece.exchange.operation and (link, trap.at) in self._plain_labels
             )
@@ -351,8 +352,10 @@ class Taps:
         # `_fire_trap` must know which labels also occur without an operation, such as that of a GraphQL call.
         if not exchange.operation and len(self._plain_labels) < KEPT:
             self._plain_labels.add((link, piece.label))
-        # The protocol has a transient error for this message, but it is too late to inject it.
-        missed_error = not piece.error and (exchange.refusal if side == "request" else exchange.failure)
+        # The protocol may have a transient error for this message, although the piece has none. Then it is too late
+        # to inject that error, because the start of the message has already been forwarded.
+        possible_error = exchange.refusal if side == "request" else exchange.failure
+        missed_error = possible_error and not piece.error
         self._log.append(
             {
                 "index": self.logged,
@@ -412,8 +415,8 @@ class Tap:
         self._fate_after_reply: Fate | None = None
         self._watcher = None
 
-        # These tell which socket has sent a request, and with which of its writes. The connection replaces the two
-        # functions `int` and `str` below, which are placeholders that return 0 and "".
+        # `caller_port` and `sent_bytes` tell which socket has sent a request, and with which of its writes. The
+        # connection sets `caller_port` and `own_address`. Until then they return 0 and "".
         self.caller_port: Callable[[], int] = int
         self.sent_bytes = 0
         # The proxy's address as the server sees it, and whether the caller has subscribed to messages.
@@ -595,12 +598,8 @@ class Tap:
 
         # After "close-idle" or "reset-idle" has fired, the connection ends as soon as the whole reply has passed.
         has_passed_replies = side == "reply" and not fate and not waiting
-        if (
-            has_passed_replies
-            and self._fate_after_reply
-            and self._watcher
-            and not self._watcher.is_within_reply
-        ):
+        is_between_replies = self._watcher is not None and not self._watcher.is_within_reply
+        if self._fate_after_reply and has_passed_replies and is_between_replies:
             fate = self._fate_after_reply
         if fate not in (None, "hold"):
             self._is_hit = True
@@ -628,12 +627,13 @@ class Tap:
     def _strike(self, trap: Trap, piece: Piece) -> tuple[bytes, Fate | None]:
         """Carry out a trap's fault on a piece. Return the bytes to forward, and what happens to the connection."""
         assert self._watcher
-        # "error-reply" and the faults in WHEN_IDLE let the piece pass. For "error-reply", the watcher rewrites the
-        # piece to carry the error. A fault in WHEN_IDLE is only noted here; `_drain` applies it after the whole reply.
         if trap.kind == "error-reply":
-            self._watcher.give_error(piece)
-        if trap.kind in ("error-reply", *WHEN_IDLE):
-            self._fate_after_reply = WHEN_IDLE.get(trap.kind, self._fate_after_reply)
+            self._watcher.give_error(piece)  # `_forward` now rewrites the piece to carry the error.
+        elif trap.kind in WHEN_IDLE:
+            # The fault is only noted here. `_drain` applies it once the whole reply has passed.
+            self._fate_after_reply = WHEN_IDLE[trap.kind]
+        lets_piece_pass = trap.kind == "error-reply" or trap.kind in WHEN_IDLE
+        if lets_piece_pass:
             return self._forward(piece), None
 
         if trap.kind == "late-reply":

@@ -115,8 +115,9 @@ class _Confirms:
         self.held += piece.data
         # Note it if this piece answers a refused publish.
         self.answered |= self.waiting & {piece.exchange}
-        # Keep holding until the message is complete. Its last piece has a label, except for a heartbeat, which is
-        # routine. An empty piece does not end a message: it only marks another publish that the same confirm answers.
+        # Keep holding until the message is complete. The last piece of a message has a label. A heartbeat has no
+        # label, and is recognised by being routine. An empty piece never ends a message: it only says that the same
+        # confirm answers one more publish.
         is_whole = piece.label or piece.exchange.routine
         if not (piece.data and is_whole):
             return b"", b""
@@ -243,8 +244,8 @@ class Amqp(Parser):
         kind = method.name
         fields = _fields(method)
         target = _note_target(channel, method)
-        if kind == "Confirm.Select":  # This turns confirms on, so the count of publishes goes from None to 0.
-            channel.published = channel.published or 0
+        if kind == "Confirm.Select" and channel.published is None:
+            channel.published = 0  # Confirms are now on, so the publishes are counted from here.
         name = f"{_method_name(method)} {target}".strip()
         exchange.name = name
         is_transacted = kind in ("Basic.Publish", *_SETTLES)
@@ -376,7 +377,9 @@ def _confirmed_tags(channel: _Channel, method: Any) -> list[int]:
     last_tag = method.delivery_tag
     unconfirmed = channel.unconfirmed
     if _fields(method).get("multiple"):
-        return list(takewhile(lambda tag: tag <= last_tag or not last_tag, unconfirmed))
+        if not last_tag:  # With `multiple`, the tag 0 stands for all outstanding publishes.
+            return list(unconfirmed)
+        return list(takewhile(lambda tag: tag <= last_tag, unconfirmed))
     return [last_tag] if last_tag in unconfirmed else []
 
 

@@ -112,8 +112,8 @@ class Http(Parser):
         exchange.is_buffered = (
             method == b"POST" and not exchange.operation and operations.may_be_in_body(target, headers)
         )
-        # The proxy itself sends an injected 503. Behind an unanswered request, the caller would take it for the reply
-        # to that request, so the error is offered only if none is unanswered.
+        # An injected 503 comes from the proxy, which sends it at once. If an earlier request were still unanswered, the
+        # caller would take the 503 for the reply to that earlier request. So we offer the error only if none is.
         if not self._in_flight:
             exchange.refusal = _gateway_error(HTTPStatus.SERVICE_UNAVAILABLE, is_head=method == b"HEAD")
         self._in_flight.add(exchange, method)
@@ -199,7 +199,8 @@ def route(target: str) -> str:
     without_host = re.sub(r"^\w+://[^/]*", "", target)
     path = re.split(r"[?#]", without_host)[0]
     parts = path.split("/")[:9]
-    return "/".join(
-        part if _ROUTE.fullmatch(part) and not _BEFORE_SECRET.search(before) else "*"
-        for before, part in zip(["", *parts], parts, strict=False)
-    )
+    masked_parts = []
+    for previous_part, part in zip(["", *parts], parts, strict=False):
+        is_route_name = _ROUTE.fullmatch(part) and not _BEFORE_SECRET.search(previous_part)
+        masked_parts.append(part if is_route_name else "*")
+    return "/".join(masked_parts)

@@ -201,8 +201,9 @@ class Http2(Parser):
                 exchange.name = path
             else:
                 exchange.name = route(path) or "*"
-            # A fault may refuse the call with an error from the proxy. The headers still reach the server, so this is
-            # possible only if the call's message comes later and can be kept from the server.
+            # A fault may refuse the call with an error from the proxy. The call's headers reach the server even then.
+            # So a refusal is possible only if the call's message is still to come, because the proxy must keep that
+            # message from the server.
             if self._may_insert("reply") and not unit.ends_stream:
                 exchange.refusal = _GatewayError("UNAVAILABLE", _UNAVAILABLE, self._gateway)
         else:
@@ -258,7 +259,8 @@ def _outcome(exchange: Exchange, headers: dict[bytes, bytes], is_last: bool) -> 
     code = headers.get(b"grpc-status")
     if exchange.protocol == "grpc" and code is not None:
         return next((name for number, name in enumerate(_STATUSES) if code == b"%d" % number), "UNKNOWN")
-    if exchange.protocol == "grpc" and status in (b"200", b""):  # without a status, the call fails at its end
+    if exchange.protocol == "grpc" and status in (b"200", b""):
+        # These headers have no gRPC status. If they end the stream, none will follow, so the call has failed.
         is_grpc = headers.get(b"content-type", b"").startswith(b"application/grpc")
         return "ok" if is_grpc and not is_last else "UNKNOWN"
     return status.decode() if re.fullmatch(rb"[2-9]\d\d", status) else None
@@ -304,7 +306,8 @@ def _read_headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> 
 
 def _read_grpc_data(stream: Stream, frame: Frame, size: int, messages: _Messages) -> Parsing[None]:
     """Read a DATA frame of a gRPC call. In a streaming call, each message after the first is a separate exchange."""
-    # The first message is part of the call's own exchange, and each later complete one has got an exchange already.
+    # Count the messages that need no new exchange. These are the messages that were complete before this frame, and
+    # in any case the first message, which is part of the call's own exchange.
     messages_with_exchange = max(messages.complete, 1)
     padding = 0
     if "PADDED" in frame.flags:

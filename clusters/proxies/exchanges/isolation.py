@@ -73,7 +73,8 @@ class Isolation:
         if not level_clause and _CURRENT not in phrase:
             return self
         value = level_clause[1] if level_clause else _assigned_level(statement.text)
-        if "CHARACTERISTICS" not in phrase and _DEFAULT not in phrase:
+        sets_default = "CHARACTERISTICS" in phrase or _DEFAULT in phrase
+        if not sets_default:
             return replace(self, level=value)
         if "LOCAL" in statement.words:  # such a default ends before the next transaction begins
             return self

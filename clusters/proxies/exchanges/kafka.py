@@ -36,9 +36,11 @@ _ROUTINE = re.compile(
 )
 _READS = re.compile(r"Fetch|OffsetFetch|List\w+|\w*Describe\w*")
 _COORDINATOR_APIS = ("OffsetCommit", "TxnOffsetCommit", "AddOffsetsToTxn", "EndTxn")
-# {API: its error and code}, from a broker that has not acted, and from one that waited for replicas in vain.
-# A coordinator loads too briefly for a test to meet it. In Kafka's source, that error is among the "possible error
-# codes" of OffsetCommitResponse, TxnOffsetCommitResponse, AddOffsetsToTxnResponse and EndTxnResponse.
+# These tables are {API: (the name of an error, its code)}. _REFUSALS come from a broker that has not acted, and
+# _FAILURES from a broker that has acted, and then waited for its replicas in vain.
+# A real coordinator loads too briefly for a test to provoke COORDINATOR_LOAD_IN_PROGRESS. We rely on Kafka's source,
+# which lists it among the "possible error codes" of OffsetCommitResponse, TxnOffsetCommitResponse,
+# AddOffsetsToTxnResponse and EndTxnResponse.
 _REFUSALS = {"Produce": ("NOT_LEADER_OR_FOLLOWER", 6)} | dict.fromkeys(
     _COORDINATOR_APIS, ("COORDINATOR_LOAD_IN_PROGRESS", 14)
 )
@@ -172,7 +174,8 @@ class Kafka(Parser):
         if api == "EndTxn" and "Committed" in request.numbers:
             return f"EndTxn {'commit' if request.numbers['Committed'] else 'abort'}"
         if api == "Fetch":
-            topics = self._fetched = set(sorted(self._fetched | topics)[:_MAX_PARTITIONS])
+            self._fetched = set(sorted(self._fetched | topics)[:_MAX_PARTITIONS])
+            topics = self._fetched
         return f"{api} {joined(sorted(topics))}".strip()
 
     def replies(self, stream: Stream) -> Parsing[None]:
@@ -211,7 +214,7 @@ def _conclude(exchange: Exchange, pending: _Pending, reply: _Summary) -> None:
     else:
         exchange.outcome = "empty" if pending.api == "Fetch" and not reply.has_records else "ok"
         exchange.failure = pending.failure
-    # Records move the consumer on, so the next Fetch is no repeat.
+    # A Fetch that returns records is not harmless, because it advances the consumer's position.
     exchange.harmless = bool(_READS.fullmatch(pending.api)) and not reply.has_records
 
 

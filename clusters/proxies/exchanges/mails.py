@@ -64,9 +64,8 @@ def row_of(recipients: Sequence[str], data: bytes) -> str:
 def _header(mail: Message, name: str) -> str:
     """Return the addresses of a header, sorted, because a program may take them from a set."""
     addresses = getaddresses([str(value) for value in mail.get_all(name, [])])
-    return ", ".join(sorted(f"{person} <{address}>".strip() for person, address in addresses))[
-        :_MAX_CHARACTERS
-    ]
+    entries = sorted(f"{person} <{address}>".strip() for person, address in addresses)
+    return ", ".join(entries)[:_MAX_CHARACTERS]
 
 
 def _payload(part: Message) -> bytes:

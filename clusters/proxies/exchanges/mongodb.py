@@ -287,7 +287,8 @@ class MongoDB(Parser):
 
         # `harmless` means that the exchange has changed nothing.
         if command == "commitTransaction":
-            # A commit changes nothing if its transaction is known and has not written. The writes are checked below.
+            # A commit changes nothing if we know its transaction, and that transaction has not written. The second
+            # condition is checked below, for all commands of a transaction.
             exchange.harmless = transaction is not None
         elif command in _WRITES or command == "getMore":
             exchange.harmless = outcome == "empty"
@@ -339,9 +340,10 @@ def _name(request: _Message, transaction: _Transaction | None) -> str:
 def _may_write(request: _Message) -> bool:
     if request.command == "aggregate":
         stages = request.get("pipeline")
-        return not isinstance(stages, list) or not all(
+        only_reads = isinstance(stages, list) and all(
             isinstance(stage, dict) and stage.keys().isdisjoint(("$out", "$merge")) for stage in stages
         )
+        return not only_reads
     return request.command not in _READS | _ROUTINE | {"getMore", "commitTransaction"}
 
 
@@ -500,7 +502,8 @@ class _Reader:
         self._room_bytes -= len(start) + len(rest)
         if len(message.fields) < _MAX_FIELDS:
             message.fields[name[:-1].decode("latin-1")] = start + rest
-        message.is_whole &= self._room_bytes >= 0 and len(message.fields) < _MAX_FIELDS
+        if self._room_bytes < 0 or len(message.fields) >= _MAX_FIELDS:
+            message.is_whole = False
 
 
 def _encode(fields: dict[str, Any]) -> bytes:

@@ -287,10 +287,12 @@ class MySQL(Parser):
     def _name(self, exchange: Exchange, statement: _Statement) -> None:
         """Name an exchange after its statements, and offer a deadlock for it if one could really happen."""
         exchange.statement = statement.without_values
-        # `work` lists the statements other than routine ones, such as SET or BEGIN. A query that may hide work must not
-        # pass for routine or for a plain COMMIT, so its first statement counts as the work.
+        # `work` lists the statements that do the application's work. Routine ones, such as SET or BEGIN, are left out.
         work = [name for name in statement.names if not _is_routine(name)]
-        if statement.hides_work and set(work) <= {"COMMIT"}:
+        # A query that may hide work must not pass for routine, or for a plain COMMIT. Its first statement then counts
+        # as the work.
+        shows_no_work = set(work) <= {"COMMIT"}
+        if statement.hides_work and shows_no_work:
             work = statement.names[:1] or ["long query"]
         commits = work == ["COMMIT"] or (not work and self._commits_implicitly(statement))
         if commits:
@@ -301,10 +303,10 @@ class MySQL(Parser):
         if "XA" in work and _XA.search(statement.text):
             self._is_xa = True
 
-        # A deadlock is possible only if the first statement waits for row locks. So a COMMIT gets none: only a cluster
-        # such as Galera gives one there, and the protocol does not show whether the server is part of one.
+        # We offer a deadlock only if the first statement waits for row locks. That excludes a COMMIT. A COMMIT can get
+        # a deadlock in a cluster such as Galera, but the protocol does not show whether the server is in a cluster.
         # A real deadlock rolls the transaction back, so the server gets a ROLLBACK in place of the query. An XA
-        # transaction would refuse that ROLLBACK, so it gets no deadlock.
+        # transaction would refuse that ROLLBACK, so we offer no deadlock there.
         if statement.waits_for_rows and not self._is_xa and self._has_row_locks(_table(statement.names[0])):
             # With this capability, a query starts with its number of attributes (0) and of their sets (1).
             attributes = b"\0\1" if self._capabilities & _QUERY_ATTRIBUTES else b""
@@ -435,7 +437,8 @@ class MySQL(Parser):
                 if is_write and not is_empty:
                     self._may_have_written = True
                 # The COMMIT is named after the last write, or after the last read if there was no write.
-                if not is_empty and (is_write or not self._last_statement.startswith(sql.WRITES)):
+                has_earlier_write = self._last_statement.startswith(sql.WRITES)
+                if not is_empty and (is_write or not has_earlier_write):
                     self._last_statement = name
             if not self._status & _MORE_RESULTS:
                 return "empty" if outcomes == {"empty"} else "ok"
@@ -470,8 +473,9 @@ class MySQL(Parser):
         self._status &= ~_CURSOR_EXISTS  # Clear the flag of the previous result.
         yield from self._read_definitions(stream, 0 if are_definitions_cached else column_count)
 
-        # A cursor's rows come only with a FETCH, so such a result is not known to be empty. The status that shows the
-        # cursor comes after the definitions or, if they have no end packet, in the packet that ends the rows.
+        # If the server has opened a cursor, the rows come only with a later FETCH, so the result does not count as
+        # empty. We look for the cursor's flag twice. It is in the packet that ends the definitions or, if the server
+        # sends no such packet, in the packet that ends the rows.
         if self._status & _CURSOR_EXISTS:
             return "ok"
         outcome = yield from self._read_rows(stream)

@@ -162,9 +162,8 @@ def _read_message(
     """
     # The line ends with the size of the headers, if there are any, and the total size.
     size_fields = 2 if has_head else 1
-    if len(arguments) <= size_fields or not all(
-        argument.isdecimal() for argument in arguments[-size_fields:]
-    ):
+    are_sizes_numbers = all(argument.isdecimal() for argument in arguments[-size_fields:])
+    if len(arguments) <= size_fields or not are_sizes_numbers:
         raise Unreadable
     head_size = int(arguments[-2]) if has_head else 0
     head = yield from stream.read(head_size)

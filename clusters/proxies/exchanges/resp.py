@@ -216,7 +216,8 @@ class Redis(Parser):
         loading.commands[exchange] = request, reply
         exchange.refusal = None if loading.is_too_late else loading
         if not exchange.routine:
-            # If no fault hits this command, it runs, and the later ones cannot be refused.
+            # A fault that hits a later command of this chunk would come too late, because the server has then run this
+            # command, and a loading server refuses either all commands of a chunk or none.
             loading.is_too_late = True
 
     def replies(self, stream: Stream) -> Parsing[None]:

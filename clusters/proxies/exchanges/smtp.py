@@ -40,7 +40,8 @@ class Smtp(Parser):
         chunks = bytearray()
         while True:
             exchange = yield from stream.begin("smtp")
-            # The server's last reply says whether a command, a mail or credentials come next. It applies only once.
+            # The code of the server's last reply says whether a command, a mail or credentials come next. The code is
+            # cleared, because it says nothing about the messages after that.
             last_code = self._last_code
             self._last_code = b""
             is_alone = not self._in_flight

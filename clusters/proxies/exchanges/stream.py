@@ -71,9 +71,11 @@ class Stream:
     def _add(self, data: bytes, exchange: Exchange, detail: object = None) -> None:
         """Add a piece with these bytes of an exchange.
 
-        A label is the exchange's name, such as "GET -> empty". It is None until enough of the message has arrived.
-        Only a side's first piece with a label can carry the error that a fault may inject. `exchange.named` lists the
-        sides that have had a label, and `exchange.begun` lists the sides whose first bytes have been passed on.
+        The piece's label is the exchange's name, such as "GET -> empty", or None if too little of the message has
+        arrived. In a request or a reply, only the first piece with a label can carry an error for a fault to inject.
+
+        `exchange.named` lists the sides that have had a piece with a label. `exchange.begun` lists the sides whose
+        first bytes have been forwarded.
         """
         side = self.side
         label = exchange.label(self.side)

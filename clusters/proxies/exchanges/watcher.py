@@ -112,7 +112,8 @@ class Watcher:
         forwarded = self._opening[stream]
         opening = forwarded + data
         other_side_has_spoken = any(passed for other, passed in self._opening.items() if other is not stream)
-        # If the other side began, its first message is over, and no parser has recognised that message.
+        # If the other side has spoken first, these bytes show that its first message is over. No parser has
+        # recognised that message, so waiting longer would not help.
         if other_side_has_spoken:
             raise Unreadable
 

@@ -174,8 +174,9 @@ class Bypasses:
                 self._note_tcp(node, listener, f"{message}; {self._remedy(node, listener)}")
             elif listener in self._ended_earlier and listener not in self._explained:
                 # The port is undeclared, so `_check_ended_connections` would report its closed connections as bypasses.
-                # Prevent that if the caller is the node itself or a client. A caller without an owner is a client only
-                # if its socket is still open. Otherwise it may be a node that closed the socket before the search.
+                # That would be a false alarm if the node itself or a client calls the port. Here `caller` is either
+                # that node or None. None means a client only if the socket is still open, because another node may
+                # have closed its socket before we searched for the owner.
                 _, caller_port = connection.local
                 is_open = connection in sockets.tcp(sockets.CONNECTED, local_port=caller_port)
                 if caller or is_open:
@@ -221,7 +222,8 @@ class Bypasses:
         """Return the address of the node's listening socket that accepts connections to `called`, or None."""
         host, port = called
         on_this_machine = host.startswith("127.") or host == caller[0]
-        for bound in (host, *WILDCARDS) if on_this_machine else (host,):
+        bindable_hosts = (host, *WILDCARDS) if on_this_machine else (host,)
+        for bound in bindable_hosts:
             if (bound, port) in self._listeners:
                 return bound, port
         return None

@@ -208,7 +208,8 @@ def _mentions(settings: str, listener: Address) -> bool:
     host, port = listener
     hosts = ("localhost", "127.0.0.1", "[::1]") if host in (*WILDCARDS, "127.0.0.1", "::1") else (host,)
     prefixes = [f"{re.escape(spelling)}:" for spelling in hosts]
-    # A cluster that runs beside this one has the same ports, so there a number alone says nothing.
+    # An unusual port counts even without its host. Crosswind's own addresses are an exception, because another cluster
+    # on this machine uses the same port numbers at other addresses.
     if port >= _UNUSUAL_PORT and not host.startswith(f"{NETWORK}."):
         prefixes.append("[\0= ]")
     return str(port) in settings and bool(re.search(rf"(?:{'|'.join(prefixes)}){port}(?![\w.-])", settings))

@@ -59,9 +59,9 @@ def _goroutine(process: Process, descriptor: int) -> tuple[int, int, int]:
     epoll_data = re.findall(rf"tfd: +{descriptor} .*data: +(\w+)", registrations)
     tagged_pointer = int(epoll_data[0], 16) if epoll_data else 0
 
-    # The data is the address of the pollDesc, with a counter packed into its low bits. The shifts below remove that
-    # counter. Releases of Go pack it differently, or not at all, and keep the waiting goroutine at different offsets.
-    # So try each (address of the pollDesc, offset of the goroutine in it) until what is read is consistent.
+    # `tagged_pointer` is the address of the pollDesc, with a counter packed into its low bits. Releases of Go pack it
+    # in different ways, or not at all, and keep the waiting goroutine at different offsets. Each layout below is (the
+    # address without the counter, the offset of the goroutine). We try them until we read consistent values.
     layouts = ((tagged_pointer >> 24 << 9, 32), (tagged_pointer >> 19 << 3, 32), (tagged_pointer, 24))
     for poll_desc, reader_offset in layouts:
         with contextlib.suppress(OSError):
@@ -165,7 +165,9 @@ class _Tables:
             if end and not zigzag:  # a change of 0 ends the table, except at its start
                 break
             is_negative = zigzag & 1
-            value += ~(zigzag >> 1) if is_negative else zigzag >> 1
+            magnitude = zigzag >> 1
+            change = -(magnitude + 1) if is_negative else magnitude
+            value += change
             end += length * self._instruction_size
             if instruction < end:
                 return value

@@ -176,6 +176,9 @@ def _socket_beside(process: Process) -> socket.socket:
 
 
 def _code(process: Process, file: str, line: int) -> str:
-    """Return the text of a line, or "" for a minified one. A cut could leave part of a secret that nothing hides."""
+    """Return the text of a line of source code, or "" if the line is very long, as in minified code.
+
+    A long line is not shortened, because a secret that is cut in half could no longer be masked.
+    """
     text = linecache.getline(f"{process.path}/root{file}", line).strip() if file.startswith("/") else ""
     return text if len(text) < 1_000 else ""

@@ -139,7 +139,8 @@ class DecryptingTap(Tap):
             # Send the server the next message of the handshake.
             self._encrypted_wire.send("request", server.encrypt())
             return b"", None
-        # The proxy's last message to the server waits, so that the server cannot leave before the caller has answered.
+        # The server's part of the handshake is done. We keep back our last message to the server for now, so that the
+        # server cannot close the connection before the caller has finished its own handshake.
         self._ends["request"] = self._decryptor.to_caller(self.server, self._hello, server)
         self._step = self._greet_caller
         # Note when the caller gets our certificate. If it closes soon after, it may have refused the certificate.

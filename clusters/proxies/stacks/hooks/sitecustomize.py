@@ -65,12 +65,12 @@ def _sender(thread: int, descriptor: int) -> list[FrameType]:
     task_class: Any = getattr(sys.modules.get("asyncio"), "Task", ())
     greenlet_class: Any = getattr(sys.modules.get("greenlet"), "greenlet", ())
     waiters = [value for value in gc.get_objects() if issubclass(type(value), (task_class, greenlet_class))]
-    stacks = {
-        waiter: _awaiting_frames(waiter.get_coro())
-        if isinstance(waiter, task_class)
-        else _callers(waiter.gr_frame)
-        for waiter in waiters
-    }
+    stacks = {}
+    for waiter in waiters:
+        if isinstance(waiter, task_class):
+            stacks[waiter] = _awaiting_frames(waiter.get_coro())
+        else:
+            stacks[waiter] = _callers(waiter.gr_frame)
     # Add the threads that are inside a package that blocks on sockets. Another thread may refer to the socket without
     # waiting for it.
     blocking_packages = ("socket", "ssl", "redis", "psycopg")
@@ -114,9 +114,9 @@ def _awaiting_frames(step: Any) -> list[FrameType]:
         inner = getattr(step, awaited, None)
         if inner is not None:
             frame = getattr(step, f"{kind}_frame")
-            return (
-                [*_awaiting_frames(inner), frame] if frame and frame.f_lasti > 0 else _awaiting_frames(inner)
-            )
+            if frame and frame.f_lasti > 0:
+                return [*_awaiting_frames(inner), frame]
+            return _awaiting_frames(inner)
     return []
 
 
