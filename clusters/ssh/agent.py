@@ -268,14 +268,14 @@ class Agent(ProcessVerbs):
         for log in strays.LOGS:
             self._sent_bytes.setdefault(f"{name}/{log}", 0)
         argv_on_disk = await self._on_disk(argv)  # This also moves the received files onto the disk.
-        if self._no_host:  # The node cannot have a host, that is, namespaces of its own.
+        # A host is the node's own set of namespaces. `_no_host` says why this machine does not allow one.
+        if self._no_host:
             return await super().spawn(name, argv_on_disk, self._environment(env), directory, **how)
 
         # A host joins the disk's mount namespace by itself, so its command needs no wrapper.
         joins = [f"/proc/{self._disk.pid}/ns/mnt"] if self._disk else []
-        node_host = Host(
-            name, joins, f"{directory}/disk" if self._disk else directory, tmp=f"{directory}.tmp"
-        )
+        working_directory = f"{directory}/disk" if self._disk else directory
+        node_host = Host(name, joins, working_directory, tmp=f"{directory}.tmp")
         return await super().spawn(
             name, argv, self._environment(env), directory, **how, host=asdict(node_host)
         )

@@ -27,12 +27,14 @@ from crosswind.clusters.ssh.machine import Machine
 COMMAND_VARIABLE = "CROSSWIND_SSH"
 # No terminal, no forwarding to the system under test, and no questions. Host keys are checked as the user has set.
 SSH_OPTIONS = ("-Tax", "-oBatchMode=yes", "-oConnectTimeout=10", "-oServerAliveInterval=10")
-# Otherwise the user's own logins could share our connection: it would not end, and they would be killed with it.
-# A connection that the user has opened is still used. ssh takes the first value of an option, so this comes first.
+# Our connection must not become a master that the user's own logins share. It could not end while they last, and
+# killing it would kill them too. We still use a master connection that the user has opened. ssh takes the first value
+# of an option, so this option goes before the user's.
 NO_MASTER = "-oControlMaster=no"
 CONNECTED_WITHIN_S = 60.0
 BEAT_S = 0.1
-# Well below the lease, so that no run goes on with a fault that has healed itself.
+# When its lease expires, a machine ends all its faults. We give the machine up well before that, so that a run never
+# continues in the belief that such a fault is still active.
 LOST_AFTER_S = 10.0
 # A heartbeat that takes this much longer than the quickest one shows a stall of the machine, or of the network to it.
 STALL_NS = 100_000_000
@@ -254,7 +256,8 @@ class Connection:
         if self.addresses != report["addresses"]:
             self.addresses = report["addresses"]
             self.on_moved()
-        # The agent announces each exit at once, which raises `_unreported_exits`. The details arrive here.
+        # The agent announces each exit at once with a notification, which increments `_unreported_exits`. The details
+        # of the exit arrive later, in this report.
         for exit_event in report["exits"]:
             self._unreported_exits -= 1
             self.trouble = exit_event.pop("trouble")

@@ -130,7 +130,8 @@ class Fleet:
         Interface addresses that several machines have, such as the address of Docker's bridge, are left out.
         """
         owner_counts = Counter(address for connection in self.of.values() for address in connection.addresses)
-        # The source addresses of the test calls in `meet`. Without a call from the harness, that of SSH is used.
+        # {sender: the source address of its test call in `meet`}. If the harness has made no test call, the source
+        # address of the SSH connection stands in for the harness' address.
         observed = {CLIENTS: self.of[node].facts["ssh_from"], **self._callers[node]}
 
         # If SSH arrives from one of the machines, that is a jump host, and the harness' address is unknown.
