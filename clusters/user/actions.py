@@ -10,7 +10,8 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.system.description import Description
 
 ARGUMENTS = ("node", "leader", "nodes", "rng", "restart")
-# These parameters are passed even if they have a default. A `restart` with a default means something else to the user.
+# These arguments are passed even if the method's parameter has a default. `restart` is the exception, because a
+# parameter `restart` with a default is taken to be an option of the user's own.
 _EVEN_WITH_DEFAULT = ARGUMENTS[:-1]
 EXAMPLE = 'maintenance = ("compact",)'
 

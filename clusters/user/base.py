@@ -421,7 +421,8 @@ class Described(ABC):
         leaders = [name for name, status in (await self.statuses()).items() if status["role"] == "leader"]
         if not self._sharded:
             return self._leader
-        if not {*leaders, *self._first_leaders}.isdisjoint(nodes):
+        current_and_first_leaders = {*leaders, *self._first_leaders}
+        if not current_and_first_leaders.isdisjoint(nodes):
             leaders = [name for name in leaders if name in nodes]
         return self._random.choice(leaders) if leaders else None
 
@@ -475,13 +476,14 @@ class Described(ABC):
                 raise
             except Exception as error:
                 error_text = f"; last: {describe(error)}"
-                # Remember the error, and since when it has stayed the same. At the deadline, the error is our own
-                # timeout, which must not replace an earlier error, because that one says more.
-                if error_text != last_error and (time.monotonic() < deadline_s or not last_error):
+                # Remember the error, and since when it has stayed the same. An error at the deadline is our own
+                # timeout. It must not replace an earlier error, which tells the user more.
+                hides_earlier_error = time.monotonic() >= deadline_s and bool(last_error)
+                if error_text != last_error and not hides_earlier_error:
                     last_error = error_text
                     same_error_since_s = time.monotonic()
-                # Waiting does not mend wrong SQL, so give up early on it. Every SQL driver reports it with a class of
-                # this name (PEP 249).
+                # Waiting does not fix wrong SQL, so give up early. Every SQL driver reports wrong SQL with a class
+                # named ProgrammingError (PEP 249).
                 is_wrong_sql = any(kind.__name__ == "ProgrammingError" for kind in type(error).__mro__)
                 if is_wrong_sql and time.monotonic() - same_error_since_s > WRONG_SQL_S:
                     raise ClusterError(f"{describe_failure()}{last_error}") from None

@@ -138,7 +138,8 @@ class Decryption:
             return {}
         variables = {**inherited_environment(), **given}
         directory = self._directory / node
-        # A file that the node has yet to make cannot be copied, so its variable stays.
+        # A variable may name a file that the node creates only when it starts. We cannot add our CA to a copy of such
+        # a file, so that variable is left unchanged.
         not_yet_created = {
             name for name in VARIABLES if name in given and not (directory / given[name]).exists()
         }

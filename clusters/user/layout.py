@@ -67,9 +67,9 @@ class Layout:
         """
         system = Description.of(system)
         roles = {node: (services or {}).get(node, NODE) for node in nodes}
-        # {role: its nodes}. `way` tells how the class defines its nodes. With "start", a single `start` method starts
-        # them all, and there are no such groups.
-        groups = {} if system.way == "start" else system.roles or {}
+        # `groups` is {role: its nodes}. A class whose `way` is "start" starts all its nodes with a single `start`
+        # method, and has no such groups.
+        groups = {} if system.way == "start" else (system.roles or {})
         for role, members in groups.items():
             if not isinstance(members, (tuple, list)) or not set(members) <= set(nodes):
                 raise ClusterError(
@@ -151,7 +151,8 @@ def _served_nodes(
     roles_with_ports = [role for node, role in roles.items() if ports[node]]
     names: Sequence[object]
     if system.clients is None:
-        names = [(roles_with_ports or list(roles.values()))[-1]]
+        candidates = roles_with_ports or list(roles.values())
+        names = [candidates[-1]]
     elif isinstance(system.clients, (tuple, list)) and system.clients:
         names = list(system.clients)
     else:

@@ -279,8 +279,10 @@ class _Agreement:
         has_begun:   whether at least one list shows the membership change
         is_complete: whether all lists show the membership change
         """
-        # The timeout runs only from the first look that shows the change, and restarts while another fault is active.
-        if self._disturbed() or not (has_begun and self.has_begun):
+        # The timeout starts when the lists first show the change. It starts again if they no longer show it, and for
+        # as long as another fault is active.
+        still_shows_change = self.has_begun and has_begun
+        if self._disturbed() or not still_shows_change:
             self._since_s = time.monotonic()
         self._lists = lists
         self.has_begun = has_begun

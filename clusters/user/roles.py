@@ -111,8 +111,8 @@ class Roles(Described, Supervised):
 
         An exiting process is recognised by its empty command line. The command line is cleared before sockets close.
         """
-        # A trap resets its caller at once, while the node that it has killed may still look alive. The supervisor
-        # has reported that hit by the time it answers a later request.
+        # When a trap kills a node, the caller's connection is reset at once, but the node may still look alive. The
+        # supervisor reports the trap's hit before it answers any later request, so we first wait for one answer.
         await self._ask("running")
         deadline_s = time.monotonic() + NEWS_S
         for name in self.starts.keys() - self._down:
@@ -273,7 +273,7 @@ class Roles(Described, Supervised):
         # Tell the harness the settings, because they may hold secrets that it must mask.
         self.on_start({**start.files, "env": env, "command": command})
 
-        # The supervisor leaves a running node alone, and then returns the same pid as "pid" and as "was_pid".
+        # If the node is running already, the supervisor starts nothing, and "pid" equals "was_pid" in its result.
         log_sizes = self._outputs[name].sizes()
         self._earlier_log_sizes[name] = log_sizes
         self._down.discard(name)

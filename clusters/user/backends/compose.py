@@ -288,7 +288,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         project = self._running("start_nodes")
         await self.logs.read(nodes, ended=True)  # a start may overwrite them
         results = await project.containers.start(nodes)
-        # A container that shares a node's network is still in the namespace of the node's last start. Restart it.
+        # A restarted node has a new network namespace, but the containers that share its network (its followers) are
+        # still in the old one. They join the new namespace only when they are restarted too.
         started_nodes = [node for node in nodes if not results[node]["was_pid"]]
         followers = [follower for node in started_nodes for follower in project.followers[node]]
         for follower in followers:

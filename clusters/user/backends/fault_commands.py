@@ -116,8 +116,8 @@ class Act:
         """
         deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
         while self.is_open:
-            # `undone` is True if `undo` has succeeded, now or earlier, False if it has failed, and None if its result
-            # is inconclusive. It is run again until it has succeeded once, or until the fault is known to be over.
+            # `undone` is True if `undo` has succeeded, now or earlier. It is False if `undo` has failed, and None if
+            # the result is inconclusive. Once `undo` has succeeded, it is not run again.
             undone = self._is_undone or await self._run("undo")
             if undone:
                 self._is_undone = True
@@ -125,7 +125,7 @@ class Act:
             if undone is None:
                 self.undo_may_fail = True  # it may have worked, and only its answer was lost
             elif undone or self.undo_may_fail:
-                # Now `proof` decides. The fault is over only if it clearly fails, and not if it is inconclusive.
+                # The fault is over only if `proof` clearly fails. An inconclusive result (None) is not enough.
                 is_still_shown = await self.shows()
                 if is_still_shown is False:
                     self.is_open = False
@@ -144,7 +144,10 @@ class Act:
     async def may_last(self) -> bool:
         """Return whether the fault may still be in force. A pause ends without `undo` if its node is killed."""
         shows = await self.shows()
-        return shows or (self.is_open and (shows is None or not self.undo_may_fail))
+        if shows:
+            return True
+        has_ended_without_undo = shows is False and self.undo_may_fail
+        return self.is_open and not has_ended_without_undo
 
     async def dismiss_guard(self) -> None:
         """Stop the guard process that would run `undo` when this process ends."""

@@ -151,6 +151,7 @@ class SystemCluster(Members, Versions, HasPoints):
         """
         # `harmless` lists the traffic that may bypass the links without a complaint, such as idle UDP sockets.
         harmless = self.description.harmless
+        declared_harmless = [harmless] if isinstance(harmless, str) else list(harmless)
         idle_udp = [f"udp:{name}" for name in self.nodes if self._descriptions[name].idle_udp]
         # This request makes the supervisor open the proxies' listeners, one for each port of each node.
         return await self._ask(
@@ -160,7 +161,7 @@ class SystemCluster(Members, Versions, HasPoints):
             delay_s=self.delay_s,
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
-            harmless=([harmless] if isinstance(harmless, str) else list(harmless)) + idle_udp,
+            harmless=declared_harmless + idle_udp,
             clients=self.has_client_links,
             scripted=self.traps is not None,
             external={
@@ -217,7 +218,8 @@ class SystemCluster(Members, Versions, HasPoints):
 
         if self._disks:
             await self._disks.mount({name: node.directory for name, node in self._peer_nodes.items()})
-        # Measure the host's stalls. A scripted test (which has traps) judges no time bounds, so it does without.
+        # The host's stalls are measured so that time bounds can allow for them. A scripted test, which is the only
+        # kind that has traps, checks no time bounds, so it needs no measurement.
         if self.traps is None:
             await self._ask("measure", path=str(self._data_dir / host.LAG))
 

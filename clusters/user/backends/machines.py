@@ -97,8 +97,8 @@ class SshCluster(HasNetwork, SystemCluster):
         self._why_no_links = "network faults need a running cluster"
         self._following: set[asyncio.Task[None]] = set()
         self._cleanup = contextlib.ExitStack()
-        # `logs` is a cached property, and this line evaluates it now. It thus keeps its copies of the logs under the
-        # real `_data_dir`, and not under the link that later replaces that path and is removed at the end.
+        # `logs` is a cached property that keeps copies of the logs under `_data_dir`. This line evaluates it now, while
+        # `_data_dir` is still the real directory. Later it becomes a link, which `stop` removes.
         self.logs = self.logs
         self._shipping = {
             node: Shipping(
@@ -153,8 +153,9 @@ class SshCluster(HasNetwork, SystemCluster):
         await fleet.each(lambda _, machine: machine.ask("name_nodes", addresses=fleet.dialled))
         self._cleanup.enter_context(names.resolving(fleet.dialled, self._hosts_file))
 
-        # Network faults need the ability "links" on all machines, and a distinct source address for each machine
-        # (`confusion`). They are set up whenever that is possible. If it is not, only a run that needs them fails.
+        # Network faults need the ability "links" on every machine. They also need a distinct source address for each
+        # machine, which `confusion` checks. We set up the links whenever we can. If we cannot, that is an error only
+        # for a run that needs network faults.
         self._why_no_links = refusal(lacking, ["links"]) or fleet.confusion()
         if not self._why_no_links:
             self._links = MachineLinks(fleet)
@@ -233,11 +234,14 @@ class SshCluster(HasNetwork, SystemCluster):
             for node, node_arguments in arguments_by_node.items()
         )
 
-        # Lists under the same key are concatenated.
+        # Merge the replies key by key. Lists are concatenated, and for any other value the last reply wins.
         merged: Facts = {}
         for reply in replies:
             for key, value in reply.items():
-                merged[key] = merged.get(key, []) + value if isinstance(value, list) else value
+                if isinstance(value, list):
+                    merged[key] = merged.get(key, []) + value
+                else:
+                    merged[key] = value
         return merged
 
     async def _runs(self, node: str) -> bool:

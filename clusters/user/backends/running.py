@@ -283,7 +283,8 @@ class _IsolatedClient:
         """Check that a set or counter is empty, and then add its first value. Raises ClusterError if it is not."""
         read_method = UNKEYED[name]
         content = await getattr(self._client, read_method)()
-        if content and content not in ("0", b"0"):
+        is_empty = not content or content in ("0", b"0")
+        if not is_empty:
             raise ClusterError(
                 f"before the first `{name}`, `{read_method}` returned {content!r:.50};"
                 " expected an empty set or counter:"

@@ -131,8 +131,9 @@ class StackCluster(SystemCluster):
         if is_new:
             await project.create(self._data_dir)
 
-        # The supervisor's imports take about as long as the engine's remaining work, so the two run together. That work
-        # is to start new holders, or to create the services' containers beside the holders that already run.
+        # The supervisor takes about as long to start as the engine takes for its remaining work, so both happen at the
+        # same time. If the holders are new, the engine must start them. If they are reused, it must create the
+        # services' containers.
         log = self._data_dir / "supervisor.log"
         side = project.container(SIDE)
         booting = asyncio.create_task(sidecar.start_supervisor(project.engine, side, log, is_new=is_new))
@@ -170,7 +171,8 @@ class StackCluster(SystemCluster):
 
     def _may_reach(self, name: str) -> list[str]:
         """Return the hosts outside the cluster that a container may connect to."""
-        # A store with a login may be a pooler, through which a reset of its data would reach the user's server.
+        # A store that Crosswind resets may reach nothing outside. It could be a connection pooler in front of the
+        # user's own server, and a reset would then change the user's data.
         if self._services[name].login:
             return []
         if self._enclosure:
@@ -355,11 +357,11 @@ class StackCluster(SystemCluster):
         """
         calls = await self._ask("calls")
         callers = calls["callers"] if CLIENT in calls["callers"] else ()
+        uncalled_nodes = [name for name in self.nodes if name not in calls["called"]]
         return [
             name
-            for name in self.nodes
-            if name not in calls["called"]
-            and (not self._ports[name] or self._services[name].kind == "worker" or name in callers)
+            for name in uncalled_nodes
+            if not self._ports[name] or self._services[name].kind == "worker" or name in callers
         ]
 
     # Readiness.
@@ -412,9 +414,9 @@ class StackCluster(SystemCluster):
             # A published port may be meant for a debugger, and never open. So wait for all of them only briefly.
             return open_ports >= set(service.published) or waited_s > PORT_S
 
-        # The service has no known port. If it looks like a server, give it a moment to open one. It looks like one if
-        # its image has EXPOSE and another service depends on it. EXPOSE alone is not enough, because workers inherit
-        # it from a shared image.
+        # The service has no known port. If it may be a server, give it a moment to open a port. It may be a server if
+        # its image has EXPOSE and another service depends on it. EXPOSE alone is not enough, because a worker often
+        # shares its image with a server.
         may_serve = self._images[name].get("ExposedPorts") and readiness.conditions(self.stack, service.name)
         is_undecided = not self._is_up and not open_ports and not service.kind
         if may_serve and is_undecided and waited_s <= PORT_S:
@@ -433,8 +435,8 @@ class StackCluster(SystemCluster):
         self._unready_reasons[name] = (
             f"; its healthcheck ends with code {code}: {host.last_line([output])}" if code else ""
         )
-        # A healthcheck whose command is missing can never pass. The user's own stack works all the same, unless a
-        # service waits for that check. So it is ignored here in the same case.
+        # A healthcheck whose command is missing can never pass. Under Compose, that does no harm unless another service
+        # waits for this one to be healthy. So we also ignore such a healthcheck unless a service waits for it.
         is_awaited = readiness.HEALTHY in readiness.conditions(self.stack, self._services[name].name)
         return code == 0 or (code in _NO_COMMAND and not is_awaited)
 
@@ -494,7 +496,7 @@ class StackCluster(SystemCluster):
             # It has succeeded while the cluster was starting, so it is a one-off job and not a node.
             self._finished_jobs.add(name)
         elif name not in self._ordered_to_end:
-            # `_note_exit` starts the node again if its description says so. The restart policy decides that.
+            # `_note_exit` restarts a node if its description has `restart`, so put the restart policy's answer there.
             self._descriptions[name] = replace(self._descriptions[name], restart=restarts)
             self._note_exit({"node": name, "time_ns": time.monotonic_ns(), "code": code})
         return code

@@ -177,8 +177,8 @@ class UserClient:
             raise
         except Exception as error:
             refusals: tuple[type[Exception], ...] = (Fail, *self._options.failed)
-            # An error is either a refusal, or uncertain, or in neither list. If both lists have one of its classes,
-            # the most specific class decides.
+            # The system's class lists the exceptions that mean a refusal, and those that leave the outcome uncertain.
+            # An error may inherit from classes in both lists. Then the most specific of these classes decides.
             listed_classes = (*refusals, *self.uncertain)
             listed_class = next((kind for kind in type(error).__mro__ if kind in listed_classes), None)
             if listed_class is None:
