@@ -285,11 +285,8 @@ class SideSupervisor(Supervisor):
         """Return {"ports": the ports on which a container listens for other containers}."""
         with self._in_network_of(name):
             addresses = [listener.local for listener in sockets.tcp(sockets.LISTENING)]
-        return {
-            "ports": sorted(
-                {port for host, port in addresses if not ip_address(host).is_loopback} - {RELAY_PORT}
-            )
-        }
+        ports = {port for host, port in addresses if not ip_address(host).is_loopback}
+        return {"ports": sorted(ports - {RELAY_PORT})}
 
     async def is_idle(self, name: str) -> Facts:
         """Return {"idle": bool}. A node is idle if it is not using the CPU and not waiting for an SQL reply."""

@@ -123,7 +123,10 @@ class Supervisor(Tapping, ProcessVerbs):
         delays_s:      [source, destination, one-way delay] for each link whose delay is not `delay_s`
         """
         is_by_node = any(isinstance(value, dict) for value in ports.values())
-        ports_by_node = {node: ports.get(node, {}) if is_by_node else ports for node in nodes}
+        if is_by_node:
+            ports_by_node = {node: ports.get(node, {}) for node in nodes}
+        else:
+            ports_by_node = dict.fromkeys(nodes, ports)
         allowed = Harmless(harmless, ports_by_node)
         taps = self._open_taps(self._crash, seed, naming=scripted)
 
