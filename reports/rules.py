@@ -75,7 +75,7 @@ _NAMES = {
     "Transactions keep to the consistency model": "list-append rw-register phantom",
     "Each record of a job is in its output once": "jobs",
     "An accepted job is kept, and ends": "lost-job stuck-job",
-    "A job's state never goes back": "state-went-back two-endings",
+    "A job's state never goes back": "job-went-back two-endings",
     "A job's output is there when it has succeeded, and never changes": "missing-output changed-output",
     "A refused or failed job shows no output": "refused-job-exists output-of-failed-job ignored-failure",
     "Only submitted jobs exist": "phantom-job",

@@ -143,7 +143,7 @@ def _wrong_states(job: Job) -> Iterator[Anomaly]:
     """Yield an anomaly if a job's state goes back, or if the job ends in two ways."""
     for later_states, earlier_states in ((ENDED, (PENDING, RUNNING)), ((RUNNING,), (PENDING,))):
         if pair := _first_in_order(job.seen_as(*later_states), job.seen_as(*earlier_states)):
-            yield _contradiction("state-went-back", job, *pair)
+            yield _contradiction("job-went-back", job, *pair)
 
     # An end is final, so two different ones are wrong in either order.
     ends = job.seen_as(*ENDED)
