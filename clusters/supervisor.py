@@ -215,7 +215,7 @@ class Supervisor(Tapping, ProcessVerbs):
         return {
             "quiet": is_quiet,
             "steps": steps,
-            "lifted": taps.gate is None,
+            "lifted": taps.gate is None,  # The taps no longer hold requests. The gate still knows its steps.
             "armed": bool(taps.armed),
             "pushes": self._gate.pushes.report(),
         }

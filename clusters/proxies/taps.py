@@ -63,7 +63,7 @@ PAGE = 1_000
 _PAGE_CHARACTERS = 200_000
 # What the faults of a run can do in place of a message: `close` hits both sides, and `lose-reply` gives a reset.
 _FATES_OF_LOST_MESSAGE: dict[Side, tuple[Fate, ...]] = {"request": ("close",), "reply": ("reset", "close")}
-# These protocols have a passing error for replies too. A loose `at` fits both sides, and means the reply.
+# These protocols have a transient error for replies too. A loose `at` fits both sides, and means the reply.
 _ERRORS_AT_REPLIES = ("http", "http2", "grpc")
 # What Redis answers when a blocking read ends without data.
 _NO_JOB = (b"*-1\r\n", b"$-1\r\n", b"_\r\n")

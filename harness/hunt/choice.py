@@ -704,7 +704,9 @@ class Chooser:
     def _broad_mix(self, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
         """Return a run that injects many kinds of fault one after another, or None if no two can share a run."""
         mixable = self._mixable(candidates)
-        if self._keys_are_due(max_s) and max_s < KEYS_LAST_S and not self._is_last_call(candidates, max_s):
+        is_last_chance_for_keys = self._keys_are_due(max_s) and max_s < KEYS_LAST_S
+        # If the untried faults need the remaining time too, they come first.
+        if is_last_chance_for_keys and not self._is_last_call(candidates, max_s):
             # The run with many keys must start now or never. `_with_many_keys` accepts only a run whose faults were
             # all tried before, so this run is limited to such faults, if there are any.
             tried_candidates = [(fault, nodes) for fault, nodes in mixable if not self._is_due(fault)]

@@ -190,7 +190,8 @@ class BackToBack(Injector):
 
         # Let the system recover from the last fault, unless that could exceed the user's time limit.
         must_keep_limit = self._turns and self._has_limit
-        if self._end_reason == "time" and not must_keep_limit:
+        has_ended_normally = self._end_reason == "time"
+        if has_ended_normally and not must_keep_limit:
             await self._wait_for_recovery(self._election_timeout_s)
         await asyncio.sleep(CALM_AT_END_S)
 

@@ -53,10 +53,10 @@ def start(
                 pass
             assert client.get("seat") == b"ann"
 
-    system:  a class as for `run`, though it needs no `Client`; an object of one; or a value of `--system`
+    system:  a subclass of `System`, an object of such a class, or a value of `--system`. It needs no `Client`
     roles:   in place of a system, as in `start(db=crosswind.Redis())`
     nodes:   how many, unless the system decides
-    seed:    decides what a fault leaves open; None: that of `--seed`, or a drawn one
+    seed:    the seed for the faults' random choices; None: that of `--seed`, or a drawn one
     disks:   put the nodes' files on disks that can fail and lose power
     network: "proxies" or "hosts"; None: as the class or `--network` says, and else the proxies.
              "side-container" gives a class with `compose` and `nodes` the faults at exchanges

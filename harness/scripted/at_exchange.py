@@ -298,7 +298,7 @@ class AtExchange(Block):
                 f"{message.label} ({message.error})" for message in on_link if message.error
             )
             candidates = ", ".join(list(errors)[:MOST_LISTED]) or "none"
-            return f"no exchange that matched `at` has a passing error; these have one: {candidates}"
+            return f"no exchange that matched `at` has a transient error; these have one: {candidates}"
 
         encrypted = next((message for message in on_link if message.protocol == "tls"), None)
         if encrypted:

@@ -189,9 +189,9 @@ class Message:
     variant: int = 0
     # Whether it is a request that gets no reply, or a message that the server pushed.
     one_way: bool = False
-    # The passing error that `error-reply` can give here.
+    # The transient error that `error-reply` can give here.
     error: str = ""
-    # Why the traffic has no names, or the message no passing error, if the protocol is not the reason.
+    # Why the traffic has no names, or the message no transient error, if the protocol is not the reason.
     problem: str = ""
     # Whether it is a reply after which the connection stayed open, with no request in flight.
     then_idle: bool = False

@@ -75,7 +75,8 @@ class Postgres:
         # Copy a cached data directory instead of running initdb each time. The arguments of initdb select the copy.
         # A subclass that overrides this method gets the plain command, since it may read or change that command.
         if type(self).start is Postgres.start:
-            setup = copying(setup, server, settings=setup)
+            initdb_command = setup
+            setup = copying(initdb_command, server, settings=initdb_command)
         return Start(
             [*UNLOCK_POSTGRES, server, "-D", "data", *options],
             files={"hba.conf": "host all,replication all all trust\n"},

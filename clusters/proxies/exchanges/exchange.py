@@ -47,7 +47,8 @@ class Exchange:
     harmless: bool = False
     # Whether it is a caller's message that gets no reply.
     one_way: bool = False
-    # The passing error for the request, with which the server does not act; and that for the reply, after it has acted.
+    # The transient error for the request, with which the server does not act, and the one for the reply, after the
+    # server has acted.
     refusal: PassingError | None = field(default=None, repr=False)
     failure: PassingError | None = field(default=None, repr=False)
     # Whether a fault has given the refusal.
@@ -116,7 +117,7 @@ class Piece:
     names: bool
     # The error that a fault can give here. There is none if the start of the message has passed already.
     error: PassingError | None = field(default=None, repr=False)
-    # What the parser's own passing error needs to know to rewrite this piece.
+    # What the parser's own transient error needs to know to rewrite this piece.
     detail: object = field(default=None, repr=False)
     # The chunk that starts with this piece, as a turn. Only protocols with `Parser.was_turns` have it.
     turn: Piece | None = field(default=None, repr=False)

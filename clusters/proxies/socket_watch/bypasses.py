@@ -42,7 +42,8 @@ class Bypasses:
         self._external = external or {}
         self._owners = owners
         self._harmless = harmless
-        # {the entry of `harmless` that would allow a bypass: its message}. The key "" is for failures of the watch.
+        # One message for each kind of bypass. Its key is what the user would have to add to `harmless` to allow that
+        # bypass. The key "" is for failures of the watch.
         self._messages: dict[str, str] = {}
         self._listeners: dict[Address, str] = {}
         self._unix_owners: dict[str, str] = {}  # {Unix socket's name: node}
@@ -51,7 +52,7 @@ class Bypasses:
         # For each listener on a port that the system's class does not declare: the closed connections that the kernel
         # listed already when the listener was first seen.
         self._ended_earlier: dict[Address, set[sockets.Inet]] = {}
-        # The listeners on such ports that a client or the node itself was seen to call.
+        # The listeners on undeclared ports whose traffic has a known caller: a client, or the node itself.
         self._explained: set[Address] = set()
 
     def seen(self) -> list[str]:

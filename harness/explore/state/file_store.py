@@ -109,7 +109,7 @@ class Files:
         return {
             file: version
             for file, version in versions.items()
-            if not (self._is_left_alone(file) or self._is_noise(file, version))
+            if not (self._is_muted(file) or self._is_noise(file, version))
         }
 
     def _check_new_folder(self, name: str, mode: int) -> None:
@@ -157,7 +157,7 @@ class Files:
             versions = {file: self._originals[file] for file in self._changed_files()} | targets
             versions_by_tree: dict[str, dict[str, Version | None]] = {}
             for (tree, path), version in versions.items():
-                if not self._is_left_alone((tree, path)):
+                if not self._is_muted((tree, path)):
                     versions_by_tree.setdefault(tree, {})[path] = version
 
             locked_files = []
@@ -206,7 +206,7 @@ class Files:
             elif tree in mailboxes:
                 node = tree.partition(":")[0]
                 self._remarks.note(f"{node} catches mail, so its mails are judged in place of its files")
-            elif not self._is_left_alone(file):
+            elif not self._is_muted(file):
                 yield from self._changes_of(file, old, new)
 
     def mute(self, changes: Collection[Change], reason: str) -> None:
@@ -251,7 +251,7 @@ class Files:
         parts = file_rows.parts_of(change)
         return bool(parts) and parts <= self._muted_parts[row]
 
-    def _is_left_alone(self, file: _File) -> bool:
+    def _is_muted(self, file: _File) -> bool:
         row = self._row_of(file)
         return row in self._muted or row[0] in self._muted_tables
 

@@ -83,7 +83,7 @@ class Documents:
         # {collection: (what listCollections says, its indexes)}, as of the last reset
         self._definitions: dict[str, tuple[Any, list[Any]]] = {}
         self._unsorted: set[str] = set()  # collections whose documents may be out of their original order
-        self._ordered: set[str] = set()  # those whose order is restored at any cost
+        self._must_keep_order: set[str] = set()  # those whose order is restored at any cost
         self._first_databases: set[str] = set()  # the databases that were the first to have collections
         self._views: dict[str, Any] = {}  # what listCollections says
         try:
@@ -169,7 +169,8 @@ class Documents:
             if name in self._present:
                 current_listing = self._present[name]
                 # "info" holds the collection's UUID, so it differs if the collection was dropped and created again.
-                # A reset will restore the earlier options and indexes of such a collection, so they still count here.
+                # A reset will restore the earlier indexes of such a collection, so they still count here. Its earlier
+                # options count too, unless the new collection has options of its own.
                 is_replaced = listing.get("info") != current_listing["info"]
                 if is_replaced or name in changed:
                     lost_indexes = indexes if is_replaced else []
@@ -208,8 +209,8 @@ class Documents:
         return sorted(map(self._label, missed))
 
     def keep_order(self, tables: Collection[str]) -> list[str]:
-        names = {name for name in self._unsorted - self._ordered if self._label(name) in tables}
-        self._ordered |= names
+        names = {name for name in self._unsorted - self._must_keep_order if self._label(name) in tables}
+        self._must_keep_order |= names
         return sorted(map(self._label, names))
 
     def restore(self, target: Delta) -> None:
@@ -227,8 +228,10 @@ class Documents:
                     collection.drop()
                     collection.database.command("create", collection.name, **listing["options"])
                     collection.database.command("createIndexes", collection.name, indexes=indexes)
+                    # The collection is empty now, so it needs other documents than before.
                     needed = by_table(minus(target, self.delta()))
-            for name in {*needed, *(self._unsorted & self._ordered)}:
+            needs_sorting = self._unsorted & self._must_keep_order
+            for name in {*needed, *needs_sorting}:
                 self._write(name, needed[name], deltas[name])
             self._written |= self._refresh()
             self._remember_definitions()
@@ -251,7 +254,7 @@ class Documents:
         if gained.keys() - lost.keys():
             self._unsorted.add(name)
 
-        is_worth_sorting = len(self._documents.get(name, ())) <= SMALL_TABLE or name in self._ordered
+        is_worth_sorting = len(self._documents.get(name, ())) <= SMALL_TABLE or name in self._must_keep_order
         must_sort = name in self._unsorted and is_worth_sorting
         if not must_sort:
             steps = [driver.DeleteOne(raw(id_filter)) for id_filter in lost.keys() - gained.keys()]
