@@ -39,7 +39,7 @@ def trials_per_s(*, is_confined: bool) -> float:
         shell = Shell(file, active_confinement)
         pay = shell.action("pay")
         rules = replace(file.rules, prepare=shell.prepare)
-        system = roles.system(file, "", active_confinement)
+        system = roles.system(file, None, active_confinement)
         cases = [Case((pay,)), Case((pay, pay))]
         result = explore_cases(
             system, cases, rules, FAULTS, title="shop", command=str, seed=1, watch=confinement.watch

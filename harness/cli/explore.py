@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from crosswind._bugs import tell
-from crosswind.checkers.cli import OptionError, duration_s
+from crosswind.checkers.cli import EXIT_CODES, OptionError, duration_s
 from crosswind.clusters.errors import ClusterError, HelperFailed
 from crosswind.harness.cli import ci
 from crosswind.harness.cli.flags import add_jobs, add_seed, add_time_limit
 from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import AppFile, read
-from crosswind.harness.explore.appfile.search import describe, explore_file
+from crosswind.harness.explore.appfile.search import check_file, describe, explore_file
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.reports.exploration.for_ci import for_ci
@@ -40,6 +40,7 @@ _HANDLED_HERE = (
     "record",
     "after_dashes",
     "dry_run",
+    "check",
     "known",
     "baseline",
     "accept",
@@ -75,6 +76,11 @@ def _add_usual_flags(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("usual flags")
     add = group.add_argument
     add("--record", action="store_true", help="record what you click in a browser, until you press Enter")
+    add(
+        "--check",
+        action="store_true",
+        help="start all roles, record once, say what would be explored and how long that may take, and stop",
+    )
     add(
         "--faults",
         metavar="NAMES",
@@ -179,6 +185,12 @@ def run(flags: argparse.Namespace) -> int:
             "give either --record or `-- COMMAND` with the command to record, such as: -- npm run e2e"
         )
 
+    if flags.check and (flags.dry_run or flags.accept or flags.junit_xml or flags.format == "json"):
+        raise OptionError(
+            "--check starts the roles and gives no result to store, so it does not go with --dry-run, --accept,"
+            " --junit-xml or --format=json; leave one of them out"
+        )
+
     app_file = _overridden_by_flags(read(flags.file), flags)
     if flags.dry_run:
         describe(app_file)
@@ -202,6 +214,8 @@ def run(flags: argparse.Namespace) -> int:
     # SIGTERM ends the search as Ctrl-C does.
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
+        if flags.check:
+            return EXIT_CODES[check_file(app_file, flags.names, command_to_record, options)]
         with ci.publishing(flags) as publish:
             try:
                 result = explore_file(app_file, flags.names, command_to_record, repeat_command, options)

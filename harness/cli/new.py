@@ -16,6 +16,7 @@ from crosswind.harness.errors import PlanError
 
 EXAMPLE = Path(system.__file__).with_name("example.py")
 _APP = Path(__file__).parent.parent / "explore" / "appfile"
+FRAMEWORKS = ("django", "rails", "spring", "express", "php")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -25,13 +26,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="the file to write: such as mydb.py for a database, or app.toml for an application",
     )
     parser.add_argument("--sql", action="store_true", help="write the example for a SQL database")
+    parser.add_argument(
+        "--for",
+        dest="framework",
+        type=str.lower,
+        choices=FRAMEWORKS,
+        help="write an app.toml for your project in this framework, in place of the example; django has Celery",
+    )
 
 
 def run(options: argparse.Namespace) -> int:
     file: Path = options.file
     if options.sql and file.suffix != ".py":
         raise PlanError(f"{file}: --sql needs the name of a Python file, such as mydb.py")
-    if file.suffix == ".toml":
+    if options.framework and file.suffix != ".toml":
+        raise PlanError(f"{file}: --for needs the name of a TOML file, such as app.toml")
+    if options.framework:
+        _write_template(file, options.framework)
+    elif file.suffix == ".toml":
         _write_application(file)
     elif file.suffix == ".py":
         _write_system(file, sql=options.sql)
@@ -50,6 +62,28 @@ def _write_application(file: Path) -> None:
 
     command = pasteable(shlex.join(["crosswind", "explore", str(file)]))
     print(f"{file} and {service} are written. The service has a bug, which this finds:\n\n  {command}")
+    print(f"\nTo describe your own project instead, add --for={'|'.join(FRAMEWORKS)} to `crosswind new`.")
+
+
+def _write_template(file: Path, framework: str) -> None:
+    """Write an app.toml that the user adapts to the project in its folder."""
+    text = _read(_APP / "templates" / f"{framework}.toml").replace("app.toml", file.name)
+    if framework == "django":
+        text = text.replace("myproject", _django_package(file.parent) or "myproject")
+    _write({file: text})
+
+    command = pasteable(shlex.join(["crosswind", "explore", str(file), "--check"]))
+    print(f"{file} is written. Adapt the lines below each EDIT, and then try it:\n\n  {command}")
+
+
+def _django_package(folder: Path) -> str | None:
+    """Return the package whose settings the manage.py of a folder names."""
+    try:
+        script = (folder / "manage.py").read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return None
+    settings = re.search(r"""DJANGO_SETTINGS_MODULE["'],\s*["'](\w+)\.""", script)
+    return settings[1] if settings else None
 
 
 def _write_system(file: Path, *, sql: bool) -> None:

@@ -216,9 +216,15 @@ class Confinement:
         """Return {a usual port or socket name: the address of the role to which a program's connections go}."""
         file = self._file
         redirects = dict[object, Address]()
-        for name in (*file.services, *file.entries):
-            if name in addresses and (port := file.services[name].port):
-                redirects[port] = addresses[name]
+        ports = {
+            key: port
+            for name, service in file.services.items()
+            for key, port in service.endpoints(name).items()
+        }
+        # If two services have the same port, a recorded one wins.
+        for key in (*ports, *file.entries):
+            if key in addresses and key in ports:
+                redirects[ports[key]] = addresses[key]
         # In reverse order, the first store of each kind wins.
         for name, store in reversed(file.stores.items()):
             if name in addresses and store.store in _USUAL_ADDRESSES:
@@ -235,7 +241,7 @@ class Confinement:
         # on which it may run a helper process, and the recorder's port, which it knows from the key `front`.
         kept_ports = set(file.kept_ports)
         if role in file.services:
-            kept_ports |= {file.services[role].port or 0, *file.entries.values()}
+            kept_ports |= {*file.services[role].endpoints(role).values(), *file.entries.values()}
         return {str(usual): str(address) for usual, address in redirects.items() if usual not in kept_ports}
 
     def may_reach(self, role: str) -> list[str]:

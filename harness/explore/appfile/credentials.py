@@ -165,7 +165,7 @@ class Keyring:
         )
 
     def _fetch_tokens(self, request: Request, app: App) -> dict[str, str]:
-        address = app.address(request.role)
+        address = app.address(request.role, request.port)
         with (
             suppress(*BROKEN),
             socket.create_connection((address.host, address.port), self._timeout_s) as connection,

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+import string
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from crosswind.clusters.container.enclosure import Enclosure
 from crosswind.clusters.user.layout import RESERVED
@@ -53,14 +55,36 @@ class StoreRole:
 
 
 @dataclass(frozen=True, slots=True)
+class ReadyUrl:
+    """A URL of a service that answers once the service works. target: its path and query"""
+
+    port: int
+    target: str
+
+
+@dataclass(frozen=True, slots=True)
 class ServiceRole:
-    """One of the user's programs. A program that has no port is treated as a background worker."""
+    """One of the user's programs. A program that has no port is treated as a background worker.
+
+    port:        its first port
+    named_ports: all its ports, if the file gives them names
+    variables:   those of Crosswind's variables that the program gets; None for all
+    """
 
     run: str
     port: int | None = None
     setup: str = ""
-    ready: str | None = None
+    ready: str | ReadyUrl | None = None
     env: Mapping[str, str] = field(default_factory=dict)
+    named_ports: Mapping[str, int] = field(default_factory=dict)
+    variables: Sequence[str] | None = None
+
+    def endpoints(self, name: str) -> dict[str, int]:
+        """Return {endpoint: port} for each port of the service with this name."""
+        if not self.port:
+            return {}
+        further_ports = list(self.named_ports.items())[1:]
+        return {name: self.port} | {endpoint(name, port_name): port for port_name, port in further_ports}
 
 
 @dataclass(frozen=True, repr=False)
@@ -80,7 +104,7 @@ class Composed:
 class AppFile:
     """The content of an app.toml.
 
-    entries: {role: recorder's port, or 0 for any port} for each recorded role. $URL points to the first of these roles
+    entries: {endpoint: recorder's port, or 0 for any port} for each that is recorded. $URL points to the first
     rules:   the rules for judging. `prepare` is not set in them, because it needs the running system
     compose: if this is set, `compose.with_roles` adds the roles, the entries, and their ports on localhost
     """
@@ -125,9 +149,20 @@ class AppFile:
                 yield f"roles.{name}.env.{key}", text
 
 
+def endpoint(role: str, port_name: str) -> str:
+    """Return the name of a further port, such as "api:admin". The endpoint of a first port is the role's name."""
+    return f"{role}:{port_name}"
+
+
+def role_and_port(name: str) -> tuple[str, str | None]:
+    """Return the role of an endpoint, and the name of its port; None for the first port."""
+    role, _, port_name = name.partition(":")
+    return role, port_name or None
+
+
 def variable(role: str) -> str:
-    """Return the name of the variable that holds a role's address."""
-    name = re.sub("[-.]", "_", role.upper())
+    """Return the name of the variable that holds the address of a role or an endpoint."""
+    name = re.sub("[-.:]", "_", role.upper())
     return f"{name}_SERVICE" if role.lower() in _RESERVED_NAMES else name  # a Compose file may have any name
 
 
@@ -158,6 +193,12 @@ def _is_port(value: object) -> bool:
     return type(value) is int and 0 < value < 2**16
 
 
+def _is_named_ports(value: object) -> bool:
+    if not isinstance(value, dict) or not value:
+        return False
+    return all(_NAME.fullmatch(name) and _is_port(port) for name, port in value.items())
+
+
 def _is_table(value: object) -> bool:
     return isinstance(value, dict)
 
@@ -167,6 +208,7 @@ _Keys = Mapping[str, tuple[Callable[[Any], object], str]]
 _SECONDS = (_is_seconds, "a number of seconds above 0, such as 0.5")
 _PORT = (_is_port, "a number from 1 to 65535 without quotes, such as 8000")
 _SHELL = (_is_text, "a shell command in quotes")
+_ENV = (_is_table, 'a table, such as { DATABASE_URL = "$DB_URL" }')
 _COMPOSE_KEYS: _Keys = {
     "services": (_is_table, 'lines such as services.jobs = "worker"'),
     "stubs": (_is_hosts, 'a list of host names, such as ["api.stripe.com"]'),
@@ -175,6 +217,7 @@ _COMPOSE_KEYS: _Keys = {
 KEYS: _Keys = {
     "roles": (_is_table, 'lines such as roles.db = "postgres"'),
     "commands": (_is_table, 'lines such as commands.pay = "curl -X POST $URL/pay"'),
+    "env": _ENV,
     "prepare": (lambda value: value == "" or _is_text(value), _SHELL[1]),
     "known": (_is_texts, "a list of the names of findings"),
     "baseline": (_is_text, 'the path of a file, such as "crosswind-baseline.toml"'),
@@ -205,10 +248,17 @@ KEYS: _Keys = {
 }
 SERVICE_KEYS: _Keys = {
     "run": _SHELL,
-    "port": _PORT,
+    "port": (
+        lambda value: _is_port(value) or _is_named_ports(value),
+        f"{_PORT[1]}, or several with names, such as {{ web = 8000, admin = 8001 }}",
+    ),
     "setup": _SHELL,
-    "ready": (_is_text, 'a text that its output shows once it serves, such as "listening"'),
-    "env": (_is_table, 'a table, such as { DATABASE_URL = "$DB_URL" }'),
+    "ready": (
+        _is_text,
+        'a text that its output shows once it serves, such as "listening", or a URL such as "$URL/health"',
+    ),
+    "env": _ENV,
+    "variables": (_is_texts, 'a list of the variables that it gets from Crosswind, such as ["HOST", "PORT"]'),
 }
 STORE_KEYS: _Keys = {
     "store": (lambda value: value in STORES, "one of " + ", ".join(f'"{store}"' for store in STORES)),
@@ -254,10 +304,9 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     if not (compose or table.get("roles")):
         _, expected = KEYS["roles"]
         raise PlanError(f'roles: missing; expected {expected}, or compose = "compose.yml"')
+    shared_env = _env("env", table.get("env", {}))
     roles = {name: _role(name, value, path.parent) for name, value in table.get("roles", {}).items()}
-    # Each role's address goes into a variable that is named after it, so those names must differ.
-    if len(set(map(variable, roles))) < len(roles):
-        raise PlanError("roles: two names differ only in case, or in - and _; rename one")
+    _expect_distinct_variables(roles)
     _check_commands(table.get("commands", {}))
 
     services = {name: role for name, role in roles.items() if isinstance(role, ServiceRole)}
@@ -271,10 +320,17 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     if not entry and servers:
         entry = "api" if "api" in servers else servers[-1]
 
+    for name, service in services.items():
+        ready = _ready(name, service, is_entry=name == entry)
+        roles[name] = replace(service, ready=ready, env=shared_env | dict(service.env))
+    entries = dict.fromkeys(services[entry].endpoints(entry), 0) if entry in services else {}
+    if entry:
+        entries[entry] = table.get("front", 0)
+
     return AppFile(
         path=path,
         roles=roles,
-        entries={entry: table.get("front", 0)} if entry else {},
+        entries=entries,
         start_s=table.get("start_s", 300),
         prepare=table.get("prepare", ""),
         commands=table.get("commands", {}),
@@ -286,10 +342,60 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     )
 
 
+def _expect_distinct_variables(roles: Mapping[str, StoreRole | ServiceRole]) -> None:
+    """Raise PlanError if two addresses would go into one variable, which is named after the role and the port."""
+    keys_by_variable: dict[str, str] = {}
+    for name, role in roles.items():
+        port_names = role.named_ports if isinstance(role, ServiceRole) else {}
+        keys = {name: f"roles.{name}"}
+        keys |= {endpoint(name, port_name): f"roles.{name}.port.{port_name}" for port_name in port_names}
+        for endpoint_name, key in keys.items():
+            other_key = keys_by_variable.setdefault(variable(endpoint_name), key)
+            if other_key != key:
+                raise PlanError(
+                    f"{other_key} and {key} would both set ${variable(endpoint_name)}; rename one"
+                )
+
+
+def _ready(name: str, service: ServiceRole, *, is_entry: bool) -> str | ReadyUrl | None:
+    """Return a service's `ready` as a URL if it begins with a variable. Raises PlanError.
+
+    Any other URL is a text to wait for, since many servers print their address when they are ready.
+    """
+    if not isinstance(service.ready, str):
+        return service.ready
+    without_braces = re.sub(r"\$\{(\w+)\}", r"$\1", service.ready.strip())
+    url = re.fullmatch(r"(\$(?:\w+_)?URL(?:_\w+)?|https?://\$[^/?]*)([/?].*)?", without_braces)
+    if not url:
+        return service.ready
+    if not service.port:
+        raise PlanError(f"roles.{name}.ready: a URL needs `port`; for a worker, give a text that it prints")
+
+    # {the suffix of the variables of a port: its number}
+    ports = {"": service.port}
+    ports |= {variable(f"_{port_name}"): port for port_name, port in service.named_ports.items()}
+    ports_by_origin = {}
+    for suffix, port in ports.items():
+        origins = [f"http://$HOST:$PORT{suffix}", f"http://$HOST:{port}", f"http://${variable(name)}{suffix}"]
+        if is_entry:
+            origins.append(f"$URL{suffix}")
+        ports_by_origin |= dict.fromkeys(origins, port)
+    if url[1] not in ports_by_origin:
+        raise PlanError(
+            f'roles.{name}.ready: expected a URL at a port of {name}, such as "http://$HOST:$PORT/health"'
+        )
+    target = "/" + (url[2] or "").removeprefix("/")
+    return ReadyUrl(ports_by_origin[url[1]], quote(target, safe=string.punctuation))
+
+
 def _check_commands(commands: Mapping[str, object]) -> None:
     for name, command in commands.items():
         # TOML puts every key below the heading [commands] into that table. A misplaced top-level key must not be run.
-        if name in KEYS and (name != "baseline" or str(command).endswith(".toml")):
+        # Two names were free for commands before they became keys, so their values tell which is meant.
+        is_key = {"baseline": str(command).endswith(".toml"), "env": _is_table(command)}.get(
+            name, name in KEYS
+        )
+        if is_key:
             raise PlanError(f"commands.{name}: {_misplaced(name)}, or rename the command")
         if not re.fullmatch(r"\w[\w-]{0,60}", name):
             raise PlanError(f"commands.{name!r}: expected a name of letters, digits, - and _")
@@ -327,10 +433,10 @@ def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
                 ' or replace the roles with compose = "compose.yml"'
             )
         return None
-    if conflicting_keys := table.keys() & {"roles", "front"}:
+    if conflicting_keys := table.keys() & {"roles", "front", "env"}:
         raise PlanError(
             f"{conflicting_keys.pop()}: this key cannot be combined with `compose`, since the Compose file has the"
-            " services and their ports; remove one of the two keys"
+            " services, their ports and their variables; remove one of the two keys"
         )
 
     folder = path.absolute().parent
@@ -358,7 +464,7 @@ def _role(name: str, definition: object, folder: Path) -> StoreRole | ServiceRol
     """Parse one entry of `roles`, which is the name of a kind of store or a table."""
     key = f"roles.{name}"
     # TOML puts every key below the heading [roles] into that table. So a misplaced top-level key looks like a role.
-    if name in KEYS and not _is_table(definition) and definition not in STORES:
+    if name == "env" or (name in KEYS and not _is_table(definition) and definition not in STORES):
         raise PlanError(f"{key}: {_misplaced(name)}")
     if not _NAME.fullmatch(name) or name.lower() in _RESERVED_NAMES:
         raise PlanError(
@@ -386,17 +492,31 @@ def _service(key: str, table: dict[str, Any]) -> ServiceRole:
         raise PlanError(
             f'{key}.run: missing; give the command that starts it, such as run = "node server.js"'
         )
+    fields = table | {"env": _env(f"{key}.env", table.get("env", {}))}
+    if _is_table(table.get("port")):
+        ports = list(table["port"].values())
+        if len(set(ports)) < len(ports):
+            raise PlanError(f"{key}.port: two names have the same number; remove one")
+        fields |= {"port": ports[0], "named_ports": table["port"]}
+    if "variables" in table:
+        fields["variables"] = [name.removeprefix("$") for name in _as_list(table["variables"])]
+    return ServiceRole(**fields)
+
+
+def _env(key: str, table: Mapping[str, object]) -> dict[str, str]:
+    """Check a table of environment variables, and return it with texts as values."""
     env = {}
-    for setting, value in table.get("env", {}).items():
+    for setting, value in table.items():
         is_valid_name = re.fullmatch(r"[^=\0]+", setting)
         is_valid_value = isinstance(value, str | int | float) and "\0" not in str(value)
+        # TOML puts every key below the heading [env] into that table.
+        if key == "env" and setting in KEYS:
+            raise PlanError(f"{key}.{setting}: {_misplaced(setting)}")
         if not (is_valid_name and is_valid_value):
-            raise PlanError(
-                f"{key}.env.{setting}: expected a variable name with a quoted string as its value"
-            )
+            raise PlanError(f"{key}.{setting}: expected a variable name with a quoted string as its value")
         # A boolean is spelled as in TOML, not as in Python.
         env[setting] = str(value).lower() if isinstance(value, bool) else str(value)
-    return ServiceRole(**table | {"env": env})
+    return env
 
 
 def _store(key: str, table: dict[str, Any], folder: Path) -> StoreRole:

@@ -16,8 +16,9 @@ from io import BufferedReader
 from threading import Thread
 
 from crosswind.clusters.machine import process_tree
-from crosswind.harness.explore.appfile.recorder import Fetched, Recorder
-from crosswind.harness.explore.appfile.replay import BROKEN, Request
+from crosswind.harness.explore.appfile.file import role_and_port
+from crosswind.harness.explore.appfile.recorder import Fetched, Outcome, Recorder
+from crosswind.harness.explore.appfile.replay import BROKEN, Request, status_of
 from crosswind.harness.scripted import App
 
 MAX_BODY_BYTES = 64 * 2**20
@@ -48,12 +49,12 @@ class Front:
         self._listeners: list[socket.socket] = []
         self._connections: set[socket.socket] = set()
 
-    def serve(self, app: App, role: str, listener: socket.socket) -> None:
+    def serve(self, app: App, endpoint: str, listener: socket.socket) -> None:
         def accept() -> None:
             with suppress(OSError):
                 while True:
                     client, _ = listener.accept()
-                    _start(partial(self._handle, app, role, client))
+                    _start(partial(self._handle, app, endpoint, client))
 
         if listener not in self._listeners:
             self._listeners.append(listener)
@@ -70,11 +71,11 @@ class Front:
         for listener in self._listeners:
             listener.close()
 
-    def _handle(self, app: App, role: str, client: socket.socket) -> None:
+    def _handle(self, app: App, endpoint: str, client: socket.socket) -> None:
         with suppress(*BROKEN), client, client.makefile("rb") as reader, socket.socket() as server:
             self._connections.update((client, server))
             try:
-                self._pass_on(app, role, client, reader, server)
+                self._pass_on(app, endpoint, client, reader, server)
             except _Refusal as refusal:
                 client.sendall(
                     f"HTTP/1.1 {refusal.status} \r\nConnection: close\r\n\r\n{refusal.reason}\n".encode()
@@ -86,18 +87,18 @@ class Front:
                 self._connections.difference_update((client, server))
 
     def _pass_on(
-        self, app: App, role: str, client: socket.socket, reader: BufferedReader, server: socket.socket
+        self, app: App, endpoint: str, client: socket.socket, reader: BufferedReader, server: socket.socket
     ) -> None:
         """Read one request from a client, send it to the application, and send the response back."""
         # A service may call $URL while it serves a request. That call is not recorded, because the recorder would make
         # it wait until the outer request has ended. A caller that has already closed its connection cannot be
         # identified. It counts as a client during the recording, and as a service afterwards.
         is_from_service = _is_of_service(app, client, if_closed=not self.recorder)
-        request = _read_head(role, reader)
+        request = _read_head(endpoint, reader)
         recorder = None if is_from_service else self.recorder
         if not (is_from_service or recorder):
             raise _Refusal(503, "the recording is over")
-        address = app.address(role, direct=is_from_service)
+        address = app.address(request.role, request.port, direct=is_from_service)
         # {request name: why it was not recorded}. Without a recorder, the notes go into a dict that nobody reads.
         unrecorded_requests = recorder.recording.passed if recorder else {}
         if recorder:
@@ -133,7 +134,10 @@ class Front:
             # `self.recorder` is None again if the end of the recording has cut this request off. That is not reported.
             if self.recorder:
                 unrecorded_requests.setdefault(request.name(), refusal.reason)
+                self.recorder.recording.note(Outcome(request, str(refusal.status), refusal.reason.encode()))
             raise
+        if recorder:
+            recorder.recording.note(Outcome(request, status_of(response, body or b""), body or b""))
         with response:
             _send_response(app, request, (response, body), client)
 
@@ -161,7 +165,7 @@ def _line(reader: BufferedReader) -> str:
     return line.rstrip(b"\r\n").decode(errors="surrogateescape")
 
 
-def _read_head(role: str, reader: BufferedReader) -> Request:
+def _read_head(endpoint: str, reader: BufferedReader) -> Request:
     # Another protocol may never send the end of a line, so the first byte is checked before a line is read.
     starts_with_letter = reader.peek()[:1].isalpha()
     request_line = (
@@ -174,7 +178,8 @@ def _read_head(role: str, reader: BufferedReader) -> Request:
     while line := _line(reader):
         name, _, value = line.partition(":")
         headers.append((name, value.strip(" \t")))
-    return Request(role, method, target, headers, b"")
+    role, port = role_and_port(endpoint)
+    return Request(role, method, target, headers, b"", port)
 
 
 def _read_body(request: Request, reader: BufferedReader) -> bytes:
@@ -211,9 +216,10 @@ def _read_body(request: Request, reader: BufferedReader) -> bytes:
 def _send_response(app: App, request: Request, fetched: Fetched, client: socket.socket) -> None:
     """Send a response to the client, with the application's own address replaced by the recorder's."""
     response, body = fetched
-    direct = app.address(request.role, direct=True)
+    direct = app.address(request.role, request.port, direct=True)
     # An application that was not given $URL puts one of these into its links, which lead past the recorder.
-    addresses = (app.address(request.role), direct, f"localhost:{direct.port}", f"127.0.0.1:{direct.port}")
+    proxy = app.address(request.role, request.port)
+    addresses = (proxy, direct, f"localhost:{direct.port}", f"127.0.0.1:{direct.port}")
     alternatives = "|".join(re.escape(str(address)) for address in addresses)
     application_url = re.compile(rf"http://(?:{alternatives})\b".encode())
     recorder_url = f"http://{request.header('host')}".encode(errors="surrogateescape")

@@ -41,7 +41,7 @@ class Example:
     def content(self) -> object:
         """Return what the request says, and who sends it."""
         request = self.recorded.request
-        return request.role, request.target, request.body, tuple(request.headers)
+        return request.role, request.port, request.target, request.body, tuple(request.headers)
 
     @cached_property
     def words(self) -> set[str]:

@@ -14,7 +14,7 @@ from functools import cached_property
 from http.client import HTTPResponse
 from threading import Lock, Thread
 
-from crosswind.harness.explore.appfile.replay import READS, Request, status_of
+from crosswind.harness.explore.appfile.replay import READS, WITH_ERROR, Request, status_of
 from crosswind.harness.explore.appfile.tokens import COOKIE, tokens_of
 from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.explore.state import Fact, Masks, Snapshot, State, StoreError, Stores
@@ -61,6 +61,19 @@ class Recorded:
         return has_cookie and any(re.search("(?i)pass|pwd", field_name) for field_name in self.request.fields)
 
 
+@dataclass(frozen=True, slots=True, repr=False)
+class Outcome:
+    """What a client has got for a request. It explains a recording that fails. status: as `status_of` returns it"""
+
+    request: Request
+    status: str
+    body: bytes
+
+    @property
+    def has_failed(self) -> bool:
+        return self.status >= "400" or self.status.endswith(WITH_ERROR)
+
+
 @dataclass(repr=False)
 class Recording:
     """The record of the requests that went through the recorder.
@@ -75,6 +88,13 @@ class Recording:
     unclaimed: set[str] = field(default_factory=set)
     sessions: set[str] = field(default_factory=set)
     began_s: float = field(default_factory=time.monotonic)
+    last_outcome: Outcome | None = None
+    first_failure: Outcome | None = None
+
+    def note(self, outcome: Outcome) -> None:
+        self.last_outcome = outcome
+        if outcome.has_failed and not self.first_failure:
+            self.first_failure = outcome
 
     @property
     def writes(self) -> list[Recorded]:

@@ -20,18 +20,22 @@ Headers = Sequence[tuple[str, str]]
 READS = ("GET", "HEAD", "OPTIONS")
 MAX_REPLY_BYTES = 1_000_000
 # Ends a status below 400 whose response reports an error in another way.
-_WITH_ERROR = " with an error"
+WITH_ERROR = " with an error"
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Request:
-    """A request to a role. It holds passwords and cookies, so it is never shown or stored."""
+    """A request to a role. It holds passwords and cookies, so it is never shown or stored.
+
+    port: the name of the role's port; None for its first
+    """
 
     role: str
     method: str
     target: str
     headers: Headers
     body: bytes
+    port: str | None = None
 
     @property
     def path(self) -> str:
@@ -112,7 +116,7 @@ def status_of(response: http.client.HTTPResponse, body: bytes) -> str:
     else:
         status = str(response.status)
         has_error = response.status < 300 and len(body) < MAX_REPLY_BYTES and body_has_error(body)
-    return status + _WITH_ERROR if has_error else status
+    return status + WITH_ERROR if has_error else status
 
 
 def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -> Reply:
@@ -122,7 +126,7 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
     the recording, any status below 400 is a success. A status is a text, such as "302 to /login".
     A reply that reports an error in its body or its redirect is no success, unless the recorded one did so too.
     """
-    address = app.address(request.role)
+    address = app.address(request.role, request.port)
     try:
         with (
             socket.create_connection((address.host, address.port), timeout_s) as connection,
@@ -141,11 +145,11 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
     are_both_2xx = status.startswith("2") and recorded_status.startswith("2")
     # A request that was refused in the recording may work from another state, with a status that is not known.
     is_expected = (
-        status in (recorded_status, recorded_status.removesuffix(_WITH_ERROR))
+        status in (recorded_status, recorded_status.removesuffix(WITH_ERROR))
         or are_both_2xx
         or recorded_status >= "400"
     )
-    has_new_error = status.endswith(_WITH_ERROR) and not recorded_status.endswith(_WITH_ERROR)
+    has_new_error = status.endswith(WITH_ERROR) and not recorded_status.endswith(WITH_ERROR)
     if is_expected and response.status < 400 and not has_new_error:
         answer = Answer.SUCCESS
     elif 400 <= response.status < 500:

@@ -1,109 +1,93 @@
-"""Builds the system that an app.toml describes, and the environment variables that hold its roles' addresses."""
+"""Builds the system that an app.toml describes."""
 
 from __future__ import annotations
 
 import os
 import re
 import shlex
+import shutil
 import socket
-import sys
-from collections.abc import Callable, Mapping, Sequence
+import textwrap
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.machine import process_tree
 from crosswind.clusters.machine.environment import WEB_PROXIES, inherited_environment
 from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile import readiness, variables
 from crosswind.harness.explore.appfile.confinement import SETUP, Confinement
 from crosswind.harness.explore.appfile.dumps import store
-from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRole, variable
-from crosswind.harness.explore.appfile.urls import UNSET, inherited_urls, store_url
+from crosswind.harness.explore.appfile.file import AppFile, ReadyUrl, ServiceRole, StoreRole, endpoint
+from crosswind.harness.explore.appfile.startup import Stage, Startup
+from crosswind.harness.explore.appfile.urls import UNSET
 from crosswind.system.interface import Address, Node, Start
 from crosswind.system.program import Program
 from crosswind.system.servers import MySQL, Postgres
 
-# These tools contact their vendors at each start. The sandbox would refuse that, and report a gap in the coverage.
-_OFFLINE = {"npm_config_update_notifier": "false", "NEXT_TELEMETRY_DISABLED": "1", "CHECKPOINT_DISABLE": "1"}
+_StartMethod = Callable[[Node, Sequence[Node]], Start]
 
 
-def system(file: AppFile, url: str = "", confinement: Confinement | None = None) -> Any:
+def system(
+    file: AppFile,
+    fronts: Mapping[str, Address] | None = None,
+    confinement: Confinement | None = None,
+    startup: Startup | None = None,
+) -> Any:
     """Build the system for `crosswind.start` from an app.toml. Raises PlanError.
 
-    url: the URL of the request recorder, if there is one
+    fronts:  {endpoint: the address of its recorder}, if requests are recorded
+    startup: is told when each role begins to start
     """
-    roles = {
-        name: store(name, role, file.here)
-        if isinstance(role, StoreRole)
-        else _Service(file, confinement, name, role, url)
-        for name, role in file.roles.items()
-    }
-    for role in roles.values():
-        if confinement and isinstance(role, Postgres | MySQL):
-            # Replace the method `start` of this one object, so that the server runs within the sandbox.
-            vars(role)["start"] = partial(_start_confined, role.start, confinement)
+    fronts = fronts or {}
+    roles: dict[str, Any] = {}
+    for name, role in file.roles.items():
+        if isinstance(role, ServiceRole):
+            roles[name] = _Service(file, confinement, name, fronts, startup)
+            continue
+        server: Any = store(name, role, file.here)
+        # Replace the method `start` of this one object.
+        if confinement and isinstance(server, Postgres | MySQL):
+            vars(server)["start"] = partial(_start_confined, server.start, file, confinement)
+        if startup:
+            vars(server)["start"] = partial(_start_shown, server.start, role, startup)
+        roles[name] = server
     # A call to the recorder would look like a call that goes past the proxies, so its port is declared as harmless.
-    harmless = [f"tcp:{url.rpartition(':')[2]}"] if url else []
+    harmless = [f"tcp:{address.port}" for address in fronts.values()]
     return SimpleNamespace(
         roles=roles, start_s=file.start_s, harmless=harmless, private_view=confinement and confinement.files
     )
 
 
+def addresses_of(file: AppFile, nodes: Iterable[Node]) -> dict[str, Address]:
+    """Return {endpoint: the address at which others reach it}."""
+    addresses = {}
+    for node in nodes:
+        if node.address:
+            addresses[node.role] = next(iter(node.address.values()))
+        if node.role in file.services:
+            for port_name in list(file.services[node.role].named_ports)[1:]:
+                addresses[endpoint(node.role, port_name)] = node.address[port_name]
+    return addresses
+
+
 def _start_confined(
-    start: Callable[[Node, Sequence[Node]], Start],
-    confinement: Confinement,
-    node: Node,
-    nodes: Sequence[Node],
+    start: _StartMethod, file: AppFile, confinement: Confinement, node: Node, nodes: Sequence[Node]
 ) -> Start:
     """Start an SQL server in the sandbox, because a dump may make it connect to other servers, as with dblink."""
     launch = start(node, nodes)
-    policy = confinement.policy(node.role, _addresses(nodes))
+    policy = confinement.policy(node.role, addresses_of(file, nodes))
     return replace(launch, command=confinement.sandbox(node.directory.parent).command(launch.command, policy))
 
 
-def _addresses(nodes: Sequence[Node]) -> dict[str, Address]:
-    return {node.role: next(iter(node.address.values())) for node in nodes if node.address}
-
-
-def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") -> dict[str, str]:
-    """Return the environment variables for roles and commands.
-
-    url: the URL of the request recorder, if any
-    """
-    env = {"HERE": str(file.here.resolve()), "PYTHON": sys.executable, **_OFFLINE}
-    env |= {variable(name): str(address) for name, address in addresses.items()}
-    entry = next((name for name in file.entries if name in addresses), None)
-    if entry:
-        env["URL"] = url or f"http://{addresses[entry]}"
-
-    # In reverse order, the first store of each kind gets the variables that all stores of that kind set.
-    for name, role in reversed(file.stores.items()):
-        host = addresses[name].host
-        port = str(addresses[name].port)
-        prefix = variable(name)
-        store_env = {f"{prefix}_HOST": host, f"{prefix}_PORT": port}
-        store_env[f"{prefix}_URL"] = expand(store_url(file, name), env)
-        # A client that is given no address reads these, and would otherwise call the developer's server.
-        if role.store == "postgres":
-            store_env |= {"PGHOST": host, "PGPORT": port, "PGSSLMODE": "disable"}
-            store_env |= {"PGUSER": role.user or "postgres", "PGPASSWORD": role.password}
-            store_env["PGDATABASE"] = role.database or "postgres"
-        elif role.store == "mysql":
-            store_env |= {"MYSQL_HOST": host, "MYSQL_TCP_PORT": port, "MYSQL_PWD": role.password}
-        elif role.store == "s3":
-            store_env |= {"AWS_ENDPOINT_URL_S3": f"http://{host}:{port}", "AWS_SESSION_TOKEN": ""}
-            store_env["AWS_ACCESS_KEY_ID"] = role.user or "minioadmin"
-            store_env["AWS_SECRET_ACCESS_KEY"] = role.password or "minioadmin"
-        env |= store_env
-    # Inherited variables that hold a store's URL are redirected to the roles. Our own variables win over them.
-    return {name: expand(text, env) for name, text in inherited_urls(file).items()} | env
-
-
-def expand(text: str, env: Mapping[str, str]) -> str:
-    """Fill in $NAME and ${NAME} for these variables. Any other $ stays, since it may be part of a password."""
-    return re.sub(r"\$(\w+)|\$\{(\w+)\}", lambda match: env.get(match[1] or match[2], match[0]), text)
+def _start_shown(
+    start: _StartMethod, role: StoreRole, startup: Startup, node: Node, nodes: Sequence[Node]
+) -> Start:
+    step = f"{node.role} to start and load {role.dump.name}" if role.dump else f"{node.role} to start"
+    startup.begin(Stage(lambda: step, node.directory))
+    return start(node, nodes)
 
 
 class _Service(Program):
@@ -112,86 +96,154 @@ class _Service(Program):
     binds_all = True
 
     def __init__(
-        self, file: AppFile, confinement: Confinement | None, name: str, role: ServiceRole, url: str
+        self,
+        file: AppFile,
+        confinement: Confinement | None,
+        name: str,
+        fronts: Mapping[str, Address],
+        startup: Startup | None,
     ) -> None:
+        role = file.services[name]
+        self._file = file
+        self._role = role
+        self._fronts = fronts
+        self._confinement = confinement
+        self._startup = startup
+        # The status of the last answer at the `ready` URL.
+        self._ready_status: int | None = None
+
         # The user's command is the shell's next argument, which the shell knows as $0.
-        shell = ("sh", "-ec", f'cd "$HERE"; {UNSET}; eval "$0"')
+        shell = ("sh", "-ec", f'cd "$HERE"; {UNSET}; eval "$CROSSWIND_WITHHOLD"; eval "$0"')
         # With `exec`, signals reach the program itself. But `exec` works only for a single command without variable
         # assignments in front, so any other command is left as it is.
         is_simple = not re.search(r"[;&|\n(]|^\s*\w+=|^\s*exec\b", role.run.strip())
         super().__init__(
             [*shell, f"exec {role.run.strip()}" if is_simple else role.run],
             setup=[*shell, role.setup] if role.setup else (),
-            port=role.port,
+            port=role.named_ports or role.port,
             env=role.env,
-            ready=role.ready or (self._accepts if role.port else None),
+            ready=role.ready if isinstance(role.ready, str) else self._is_ready,
             restart=True,
         )
         self.here = file.here.resolve()
-        self._file = file
-        self._url = url
-        self._confinement = confinement
-        if role.port:
-            _expect_free(f"{file.path}: roles.{name}.port", role.port)
+
+        for port in self.ports.values():
+            _expect_free(f"{file.path}: roles.{name}.port", port)
+        # The names of the variables do not depend on the addresses.
+        anywhere = Address("127.0.0.1:1")
+        endpoints = [key for other, service in file.services.items() for key in service.endpoints(other)]
+        offered = sorted(self._offered(dict.fromkeys([*file.stores, *endpoints], anywhere), anywhere.host))
+        if unknown_names := set(role.variables or ()).difference(offered):
+            raise PlanError(
+                f"{file.path}: roles.{name}.variables: Crosswind has no variable {min(unknown_names)!r};"
+                f" choose from {', '.join(offered)}, and put your own into `env`"
+            )
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
         """Return how to start the service: with the roles' addresses in its variables, and confined if possible."""
-        addresses = _addresses(nodes)
-        env = variables(self._file, addresses, self._url)
-        for address in node.listen.values():
-            env |= {"HOST": address.host, "PORT": str(address.port)}
+        addresses = addresses_of(self._file, nodes)
+        host = next((address.host for address in node.listen.values()), "")
+        offered = self._offered(addresses, host)
+        guards = variables.guards(self._file, addresses)
         start = super().start(node, nodes)
-        env |= {name: expand(str(text), env) for name, text in start.env.items()}
-        if not self._confinement:
-            return replace(start, env=env)
+        env = guards | offered
+        # A value may extend the PATH, as in "$HERE/bin:$PATH".
+        known_values = env | {"PATH": self._environment()["PATH"]}
+        env |= {name: variables.expand(str(text), known_values) for name, text in start.env.items()}
 
-        sandbox = self._confinement.sandbox(node.directory.parent)
-        policy_of = self._confinement.policy
-        inherited = inherited_environment()
-        setup = []
-        if start.setup:
-            # Only `setup` may download. It gets the user's web proxies from a script in this variable.
-            command = ["sh", "-c", 'eval "$CROSSWIND_PROXIES"; exec "$@"', "setup", *start.setup]
-            setup = sandbox.command(command, policy_of(SETUP + node.role, addresses))
-            env["CROSSWIND_PROXIES"] = _exports_of_proxies(env, addresses)
-        # The sandbox's private view of the files may need other values for some variables, also for inherited ones.
-        # An inherited variable whose value stays the same need not be set again.
-        env_in_view = sandbox.view.environment({**inherited, **env})
-        return replace(
-            start,
-            command=sandbox.command(start.command, policy_of(node.role, addresses)),
-            setup=setup,
-            env={
-                name: value
-                for name, value in env_in_view.items()
-                if name in env or value != inherited.get(name)
-            },
+        # The commands may use every variable, so their shell gets all. It does not pass on those that are withheld.
+        chosen = offered if self._role.variables is None else self._role.variables
+        withheld = offered.keys() - {*chosen, *guards, *start.env}
+        env["CROSSWIND_WITHHOLD"] = "".join(
+            f'set -- "${name}"; unset {name}; {name}=$1; shift;' for name in sorted(withheld)
         )
+        if self._startup:
+            names = (offered.keys() | guards.keys()) - withheld - set(self._role.env)
+            advice = _advice_on_variables(node.role, names)
+            self._startup.begin(Stage(partial(self._step, node), node.directory, advice))
 
-    def _accepts(self, node: Node) -> bool:
-        """Tell whether the program listens on its port.
-
-        Raises ClusterError at once if it listens only on an address that no proxy can reach.
-        """
-        from crosswind.clusters.proxies.socket_watch import bypasses, owners, sockets  # only for Linux
-
-        listeners = sockets.tcp(sockets.LISTENING, local_port=node.port)
-        # `local` is (host, port).
-        if any(listener.local[0] == node.host for listener in listeners):
-            return True
-        # A listener on all addresses may be the same service of another cluster. So from here on, only the sockets of
-        # this node's processes count.
-        root_pids = [node.pid] if node.pid and listeners else []
-        node_by_pid = dict.fromkeys(process_tree.family(root_pids), node.name)
-        own_inodes = owners.Owners(lambda: node_by_pid).find([listener.inode for listener in listeners])
-        hosts = {listener.local[0] for listener in listeners if listener.inode in own_inodes}
-        if hosts and hosts.isdisjoint(bypasses.WILDCARDS):
-            raise ClusterError(
-                f"roles.{node.role}.run: the service listens only on {min(hosts)},"
-                " where Crosswind cannot put a proxy in front of it; make it listen on $HOST:$PORT,"
-                " as with --host $HOST --port $PORT"
+        start = replace(start, env=env)
+        if self._confinement:
+            start = _confined(start, self._confinement, node, addresses)
+        if start.setup:
+            # `setup` and `run` are one process to the cluster. A file tells when the one has ended.
+            start = replace(
+                start, setup=["sh", "-c", '"$@" && : >"$0"', self._end_of_setup(node), *start.setup]
             )
-        return bool(hosts)
+        return start
+
+    def _offered(self, addresses: Mapping[str, Address], host: str) -> dict[str, str]:
+        """Return the variables from which the service may choose. host: where it listens"""
+        env = variables.of_roles(self._file, addresses, self._fronts)
+        if self._role.port:
+            env |= variables.of_listener(host, self._role.port, self._role.named_ports)
+        return env
+
+    def _end_of_setup(self, node: Node) -> Path:
+        """Return the file that exists once a node's `setup` has succeeded. Each cluster has its own."""
+        folder = self._startup.folder if self._startup else node.directory
+        return folder / f"setup-{hash(node.directory)}.done"
+
+    def _is_in_setup(self, node: Node) -> bool:
+        return bool(self._role.setup) and not self._end_of_setup(node).exists()
+
+    def _is_ready(self, node: Node) -> bool:
+        """Tell whether the service works. Raises ClusterError, and any error of a request to its `ready` URL."""
+        if self._is_in_setup(node) or not all(readiness.listens(node, port) for port in self.ports.values()):
+            return False
+        if not isinstance(self._role.ready, ReadyUrl):
+            return True
+        self._ready_status = readiness.status_at(self._role.ready, node)
+        return self._ready_status < 400
+
+    def _step(self, node: Node) -> str:
+        """Return what the start of the service waits for now."""
+        ready = self._role.ready
+        if self._is_in_setup(node):
+            return f"`setup` of {node.role}"
+        if isinstance(ready, ReadyUrl):
+            step = f"{node.role} to answer GET {ready.target} on port {ready.port}"
+            has_refused = self._ready_status and self._ready_status >= 400
+            return f"{step}, which gives {self._ready_status} so far" if has_refused else step
+        if ready and ready.startswith(("http://", "/")):
+            return f"{node.role} to print {ready!r} (a URL to request begins with http://$HOST:$PORT)"
+        if ready:
+            return f"{node.role} to print {ready!r}"
+        if self.ports:
+            return f"{node.role} to listen on port {' and '.join(map(str, self.ports.values()))}"
+        return f"{node.role} to start"
+
+
+def _advice_on_variables(role: str, names: Iterable[str]) -> str:
+    return textwrap.fill(
+        f"Crosswind has set these variables for {role}: {' '.join(sorted(names))}. If {role} gives one of them"
+        f" another meaning, list those that it should get in roles.{role}.variables.",
+        shutil.get_terminal_size().columns,
+    )
+
+
+def _confined(start: Start, confinement: Confinement, node: Node, addresses: Mapping[str, Address]) -> Start:
+    """Return the start of a service within the sandbox."""
+    sandbox = confinement.sandbox(node.directory.parent)
+    env = {name: str(value) for name, value in start.env.items()}
+    inherited = inherited_environment()
+    setup = []
+    if start.setup:
+        # Only `setup` may download. It gets the user's web proxies from a script in this variable.
+        command = ["sh", "-c", 'eval "$CROSSWIND_PROXIES"; exec "$@"', "setup", *start.setup]
+        setup = sandbox.command(command, confinement.policy(SETUP + node.role, addresses))
+        env["CROSSWIND_PROXIES"] = _exports_of_proxies(env, addresses)
+    # The sandbox's private view of the files may need other values for some variables, also for inherited ones.
+    # An inherited variable whose value stays the same need not be set again.
+    env_in_view = sandbox.view.environment({**inherited, **env})
+    return replace(
+        start,
+        command=sandbox.command(start.command, confinement.policy(node.role, addresses)),
+        setup=setup,
+        env={
+            name: value for name, value in env_in_view.items() if name in env or value != inherited.get(name)
+        },
+    )
 
 
 def _exports_of_proxies(env: Mapping[str, str], addresses: Mapping[str, Address]) -> str:

@@ -7,29 +7,37 @@ import shlex
 import shutil
 import socket
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from typing import Any
+from dataclasses import dataclass, replace
+from typing import Any, NoReturn
 
+from crosswind._log import open_waits
+from crosswind.checkers.verdict import Validity
 from crosswind.checkers.words import count
 from crosswind.clusters.container import holders
 from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.appfile import compose, roles, shell, urls
+from crosswind.harness.explore.appfile import compose, diagnosis, roles, shell, urls, variables
 from crosswind.harness.explore.appfile.cases import REQUESTS, Chooser
-from crosswind.harness.explore.appfile.confinement import Confinement
-from crosswind.harness.explore.appfile.file import AppFile, variable
+from crosswind.harness.explore.appfile.check import Check, conclude
+from crosswind.harness.explore.appfile.confinement import PREPARE, Confinement
+from crosswind.harness.explore.appfile.file import AppFile, role_and_port
 from crosswind.harness.explore.appfile.front import Front
-from crosswind.harness.explore.appfile.recorder import Recorded, Recorder, Recording
-from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.explore.appfile.recorder import Recorded, Recorder
+from crosswind.harness.explore.appfile.startup import Stage, Startup
+from crosswind.harness.explore.judgement.actions import Case, Rules
 from crosswind.harness.explore.judgement.api import explore_cases
 from crosswind.harness.explore.judgement.pairs import of_commands
 from crosswind.harness.explore.search.arguments import links_of
+from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.state import Stores
 from crosswind.harness.scripted import App
 from crosswind.reports.account import Account
 from crosswind.reports.exploration.judgement import RECORDINGS, Judgement
+from crosswind.reports.exploration.order import RACE
 from crosswind.reports.secrets import learn_settings
+from crosswind.system.interface import Address
 
 # How long the stores must stay the same after a recorded request, without workers and with them. A worker
 # may poll once a second.
@@ -52,9 +60,77 @@ def explore_file(
     repeat:   returns the shell command that explores one case again
     options:  keyword arguments for `explore_cases`
     """
-    learn_settings(file.scripts())
     options = {"allow_gaps": file.allow_gaps, **options}
-    links = parse_links("allow_gaps", links_of(options["allow_gaps"]))
+    with _prepared(file, names, recorded, options["allow_gaps"]) as search:
+        return search.run(search.cases, repeat, options)
+
+
+def check_file(
+    file: AppFile, names: Sequence[str], recorded: Sequence[str] | None, options: Mapping[str, Any]
+) -> Validity:
+    """Start an app.toml, print what `explore_file` would explore with these arguments, and return the verdict.
+
+    Raises PlanError or ClusterError.
+    """
+    began_s = time.monotonic()
+    # The limit is meant for the search, and must not cut the start short.
+    options = {"allow_gaps": file.allow_gaps, **options, "time_limit_s": None, "jobs": 1}
+
+    def check(app: App, stores: Stores, account: Account) -> NoReturn:
+        cases = search.cases(app, stores, account) if callable(search.cases) else search.cases
+        has_changes = Check(
+            quiet_s=_quiet_s(file.rules, app),
+            budget_s=Options(seed=0, budget_s=options.get("budget_s")).orders_s,
+            has_faults=options.get("faults") != RACE,
+            began_s=began_s,
+        ).run(app, stores, cases)
+        raise _Checked(*conclude(account, search.confinement, has_changes=has_changes))
+
+    try:
+        with _prepared(file, names, recorded, options["allow_gaps"]) as search:
+            search.run(check, str, options)
+    except _Checked as checked:
+        print(checked.line)
+        return checked.validity
+    raise AssertionError("the search has ended without asking for its cases")
+
+
+class _Checked(Exception):
+    """Ends a search before its first trial. line: the verdict for the terminal"""
+
+    def __init__(self, validity: Validity, line: str) -> None:
+        super().__init__(validity, line)
+        self.line = line
+        self.validity = validity
+
+
+_Cases = Sequence[Case] | Callable[[App, Stores, Account], Sequence[Case]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """All that the search of an app.toml needs. cases: the cases, or a function that records them"""
+
+    title: str
+    system: Any
+    cases: _Cases
+    rules: Rules
+    confinement: Confinement
+
+    def run(self, cases: _Cases, repeat: Callable[[Case], str], options: Mapping[str, Any]) -> Judgement:
+        watch = self.confinement.watch
+        return explore_cases(
+            self.system, cases, self.rules, title=self.title, command=repeat, watch=watch, **options
+        )
+
+
+@contextlib.contextmanager
+def _prepared(
+    file: AppFile, names: Sequence[str], recorded: Sequence[str] | None, allow_gaps: Any
+) -> Iterator[_Search]:
+    """Set up the confinement and the recorder for the block, and yield the search. No role runs yet."""
+    learn_settings(file.scripts())
+    links = parse_links("allow_gaps", links_of(allow_gaps))
     # A link is (caller, server). A server with one of these characters is an address or a socket, and not a role.
     # The confinement must let such calls through.
     external_links = [(caller, server) for caller, server in links if not set(server).isdisjoint(":/@")]
@@ -65,27 +141,41 @@ def explore_file(
         confinement = Confinement(file, external_links, is_recorded=bool(recorded))
         stack.callback(confinement.close)
         stack.enter_context(confinement.advising())
+        startup = Startup()
+        stack.enter_context(startup.explaining())
+
         commands = shell.Shell(file, confinement if sys.platform == "linux" else None)
-        rules = replace(file.rules, prepare=commands.prepare)
-        cases: Sequence[Case] | Callable[[App, Stores, Account], Sequence[Case]]
-        if recorded is None:
-            cases = _of_commands(file, commands, names)
-            url = ""
-        else:
+        session = None
+        if recorded is not None:
             session = _RecordingSession(file, commands, recorded, dict(_listeners(file, stack)), names)
             stack.callback(session.front.close)
-            cases = session.cases
-            url = session.url
-            rules = replace(rules, prepare=session.prepare)
+        cases: _Cases = session.cases if session else _of_commands(file, commands, names)
+
+        def prepare(app: App) -> None:
+            startup.begin(Stage(lambda: PREPARE))
+            (session or commands).prepare(app)
+            startup.end()
 
         if file.compose:
             system = replace(file.compose, enclosure=confinement)
+            startup.begin(Stage(_newest_wait))
         else:
-            system = roles.system(file, url, confinement)
+            system = roles.system(file, session.addresses if session else {}, confinement, startup)
             for name, value in urls.inherited_urls(file).items():
                 print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
-        options["watch"] = confinement.watch
-        return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options)
+        yield _Search(str(file.path), system, cases, replace(file.rules, prepare=prepare), confinement)
+
+
+def _newest_wait() -> str:
+    """Return what the start of a Compose file waits for, such as "api to be ready"."""
+    waits = open_waits()
+    return waits[-1].what if waits else "the containers to start"
+
+
+def _quiet_s(rules: Rules, app: App) -> float:
+    # A node without an address is a background worker.
+    has_workers = any(not app.node(name).address for name in app.names)
+    return rules.quiet_s or (WORKER_QUIET_S if has_workers else QUIET_S)
 
 
 def describe(file: AppFile) -> None:
@@ -121,14 +211,14 @@ def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> 
 
 
 def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str, socket.socket]]:
-    """Yield (role, recorder's listening socket). The sockets are opened first, since the roles need their addresses."""
+    """Yield (endpoint, recorder's listening socket). They are opened first, since the roles need their addresses."""
     if not file.entries:
         raise PlanError(
             f"{file.path}: roles: no service has a port, so there is nothing to record; add `port` to a service"
         )
-    for role, port in file.entries.items():
+    for endpoint, port in file.entries.items():
         try:
-            yield role, stack.enter_context(socket.create_server(("127.0.0.1", port)))
+            yield endpoint, stack.enter_context(socket.create_server(("127.0.0.1", port)))
         except OSError:
             raise PlanError(
                 f"{file.path}: front: the recorder cannot listen on port {port}; stop the program that uses it,"
@@ -150,17 +240,18 @@ class _RecordingSession:
         """Prepare a session. Raises PlanError if the command's program does not exist.
 
         command:   the command to record; empty if the user sends the requests by hand
-        listeners: {role: the recorder's socket for it}. $URL leads to the first
+        listeners: {endpoint: the recorder's socket for it}. $URL leads to the first
         names:     the names of the cases to explore; empty for all
         """
         self._file = file
         self._commands = commands
         self._listeners = listeners
         self._names = names
-        self._addresses = {
-            role: "{}:{}".format(*listener.getsockname()) for role, listener in listeners.items()
+        # {endpoint: the address at which the recorded command reaches it}
+        self.addresses = {
+            endpoint: Address("{}:{}".format(*listener.getsockname()))
+            for endpoint, listener in listeners.items()
         }
-        self.url = f"http://{next(iter(self._addresses.values()))}"
         self._command = command
         self.front = Front()
 
@@ -179,16 +270,13 @@ class _RecordingSession:
 
     def prepare(self, app: App) -> None:
         """Run `prepare`, during which a service may already call its own address."""
-        for role, listener in self._listeners.items():
-            self.front.serve(app, role, listener)
+        for endpoint, listener in self._listeners.items():
+            self.front.serve(app, endpoint, listener)
         self._commands.prepare(app)
 
     def cases(self, app: App, stores: Stores, account: Account) -> list[Case]:
         """Record requests, and return their cases."""
         rules = self._file.rules
-        # A node without an address is a background worker.
-        has_workers = any(not app.node(name).address for name in app.names)
-        quiet_s = rules.quiet_s or (WORKER_QUIET_S if has_workers else QUIET_S)
 
         def print_write(write: Recorded) -> None:
             # Only a user who records by hand needs to see each write at once.
@@ -196,20 +284,26 @@ class _RecordingSession:
                 tables = sorted({change.table for change in write.changes})
                 print(f"  recorded {write.request.name()}: {', '.join(tables)}", flush=True)
 
-        recorder = Recorder(app, stores, quiet_s, rules.timeout_s, print_write)
+        recorder = Recorder(app, stores, _quiet_s(rules, app), rules.timeout_s, print_write)
         self.front.recorder = recorder
-        for role, listeners in self._listen(app).items():
-            for listener in listeners:
-                self.front.serve(app, role, listener)
-        exit_code = self._run(app) if self._command else self._wait()
+        listeners = self._listen(app)
+        for endpoint, sockets in listeners.items():
+            for listener in sockets:
+                self.front.serve(app, endpoint, listener)
+        fronts = {endpoint: self.addresses[endpoint] for endpoint in listeners}
+        exit_code = self._run(app, fronts) if self._command else self._wait(fronts)
         recording = recorder.finish()
         self.front.hang_up()
 
         print(
             f"recorded {count(recording.seen, 'request')}, of which {len(recording.writes)} wrote", flush=True
         )
-        if problem := _problem_of(recording, exit_code):
+        if problem := diagnosis.problem_of(recording, exit_code):
             account.leave_out(RECORDINGS, "the recording", problem)
+            evidence = diagnosis.evidence_of(recording, app)
+            print(problem, *evidence, sep="\n  ", flush=True)
+            if recording.writes:
+                print("The requests so far can be explored, but the result cannot be a pass.", flush=True)
         cases = Chooser(recording, rules, account).cases(self._names)
         for entry in account:
             # Print the requests that were left out for harmless reasons. The final summary lists the real gaps.
@@ -219,58 +313,44 @@ class _RecordingSession:
         return cases
 
     def _listen(self, app: App) -> dict[str, list[socket.socket]]:
-        """Return the recorder's sockets by role. With a Compose file, the recorder also takes the published ports."""
+        """Return the recorder's sockets by endpoint. With a Compose file, it also takes the published ports."""
         served = {role for name, role in app.roles.items() if app.node(name).address}
-        listeners = {role: [listener] for role, listener in self._listeners.items() if role in served}
+        listeners = {
+            endpoint: [listener]
+            for endpoint, listener in self._listeners.items()
+            if role_and_port(endpoint)[0] in served
+        }
         if not listeners:
             raise PlanError(
                 f"{self._file.path}: {', '.join(self._listeners)} has no port; set `entry` to a service that has a port"
             )
         for role, address in compose.published(self._file, app).items():
             listeners[role] += compose.hand_over(app, address.port)
-            self._addresses[role] = str(address)
-        self.url = f"http://{self._addresses[next(iter(listeners))]}"
+            self.addresses[role] = address
         return listeners
 
-    def _run(self, app: App) -> int | None:
-        env = self._commands.variables(app) | {
-            variable(role): address for role, address in self._addresses.items()
-        }
-        env["URL"] = self.url
+    def _run(self, app: App, fronts: Mapping[str, Address]) -> int | None:
+        env = self._commands.variables(app, fronts)
         env["FILES"] = str(self._commands.directory(app))
         if self._is_script:
             arguments = ["bash", "-ec", *self._command]
         else:
-            arguments = [roles.expand(argument, env) for argument in self._command]
-        print(f"recording what the command sends to $URL, which is {self.url}", flush=True)
-        code = self._commands.record(app, arguments, env, self._addresses)
+            arguments = [variables.expand(argument, env) for argument in self._command]
+        print(f"recording what the command sends to $URL, which is {env['URL']}", flush=True)
+        code = self._commands.record(app, arguments, env, fronts)
         print(flush=True)  # the command has our terminal, and may not have ended its last line
         return code
 
-    def _wait(self) -> int:
-        print(f"Open {self.url} and use the application. Press Enter here when you are done.", flush=True)
+    def _wait(self, fronts: Mapping[str, Address]) -> int:
+        entry, *others = fronts
+        further_urls = "".join(f" ({name} is at http://{fronts[name]})" for name in others)
+        print(
+            f"Open http://{fronts[entry]}{further_urls} and use the application. Press Enter here when you are done.",
+            flush=True,
+        )
         if not sys.stdin or not sys.stdin.readline():
             raise PlanError(
                 "--record needs a terminal, because you end the recording with Enter; without a terminal,"
                 " record a command with `-- COMMAND`"
             )
         return 0
-
-
-def _problem_of(recording: Recording, exit_code: int | None) -> str | None:
-    """Return what is wrong with a recording and how to mend it, or None."""
-    if exit_code:
-        problem = f"the recorded command exited with {exit_code}; make it pass without faults"
-    elif not recording.seen:
-        problem = "no request arrived; send them to $URL, and put single quotes around it on the command line"
-    elif not recording.writes:
-        problem = (
-            "no request changed the stores; check that the application uses the roles, and that you log in"
-        )
-    else:
-        return None
-    statuses = {request.status for request in recording.unchanged}
-    # Frameworks answer with these statuses if the host, the origin or a CSRF token is wrong.
-    if statuses & {"400", "403", "419", "421", "422"}:
-        problem += ". If the application checks the host or the origin, give it $URL as its own address"
-    return problem

@@ -20,10 +20,12 @@ from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile import compose
 from crosswind.harness.explore.appfile.confinement import PREPARE, RECORDED, Confinement
+from crosswind.harness.explore.appfile.diagnosis import advice_on_prepare
 from crosswind.harness.explore.appfile.file import AppFile
 from crosswind.harness.explore.appfile.reply_errors import body_has_error
-from crosswind.harness.explore.appfile.roles import variables
+from crosswind.harness.explore.appfile.roles import addresses_of
 from crosswind.harness.explore.appfile.urls import OVERRIDING, UNSET
+from crosswind.harness.explore.appfile.variables import variables
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, folder
 from crosswind.harness.scripted import App
 from crosswind.system.interface import Address
@@ -95,8 +97,13 @@ class Shell:
             max(script.count("../") for script in file.scripts().values()), len(self._here.parents)
         )
 
-    def variables(self, app: App) -> dict[str, str]:
-        addresses = _addresses(app) | compose.published(self._file, app)
+    def addresses(self, app: App) -> dict[str, Address]:
+        """Return {endpoint: the address at which commands reach it}."""
+        return addresses_of(self._file, map(app.node, dict.fromkeys(app.roles.values())))
+
+    def variables(self, app: App, fronts: Mapping[str, Address] | None = None) -> dict[str, str]:
+        """Return a command's variables. fronts: {endpoint: its recorder's address}, if the command is recorded"""
+        addresses = self.addresses(app) | compose.published(self._file, app) | dict(fronts or {})
         return variables(self._file, addresses) | (compose.variables(app) if self._file.compose else {})
 
     def directory(self, app: App) -> Path:
@@ -118,32 +125,31 @@ class Shell:
             real_folder = real_folder.parent
             mirror = mirror.parent
 
-        if self._file.prepare:
-            code, _, errors = self._run(app, PREPARE, self._file.prepare, self._file.start_s)
-            # The code is None after a timeout.
-            if code != 0:
-                outcome = (
-                    f"exited with {code}" if code else f"did not end within start_s={self._file.start_s:g}"
-                )
-                raise PlanError(
-                    f"{self._file.path}: prepare: {outcome}: {_last_lines(errors) or 'it printed no error'}"
-                )
+        if not self._file.prepare:
+            return
+        code, _, errors = self._run(app, PREPARE, self._file.prepare, self._file.start_s)
+        advice = advice_on_prepare(self._file, app)
+        # The code is None after a timeout.
+        if code != 0:
+            outcome = f"exited with {code}" if code else f"did not end within start_s={self._file.start_s:g}"
+            message = f"{self._file.path}: prepare: {outcome}: {_last_lines(errors) or 'it printed no error'}"
+            raise PlanError(f"{message}\n{advice}" if advice else message)
+        if advice:  # `curl` exits with 0 even after an HTTP error
+            print(advice, flush=True)
 
     @waiting_for("the recorded command to end")
     def record(
-        self, app: App, command: Sequence[str], env: Mapping[str, str], fronts: Mapping[str, str]
+        self, app: App, command: Sequence[str], env: Mapping[str, str], fronts: Mapping[str, Address]
     ) -> int | None:
         """Run the recorded command on our terminal, and return its exit code.
 
-        fronts: {role: recorder's address}
+        fronts: {endpoint: recorder's address}
         """
         log_command("recording", command)
         if not self._confinement:
             return run(command, env, Path.cwd())
         sandbox = self._confinement.sandbox(app.directory)
-        policy = self._confinement.policy(
-            RECORDED, _addresses(app) | {role: Address(address) for role, address in fronts.items()}
-        )
+        policy = self._confinement.policy(RECORDED, {**self.addresses(app), **fronts})
         # The command goes through a shell, since a shell can also run a script that has no #! line.
         command = ["bash", "-c", 'exec "$@"', "bash", *command]
         directory = sandbox.view.path(Path.cwd())
@@ -206,17 +212,13 @@ class Shell:
             directory = self.directory(app)
             if self._confinement:
                 sandbox = self._confinement.sandbox(app.directory)
-                policy = self._confinement.policy(program, _addresses(app))
+                policy = self._confinement.policy(program, self.addresses(app))
                 with Path(os.devnull).open("rb") as nothing:
                     streams = [stream.fileno() for stream in (nothing, output, errors)]
                     code = sandbox.run(command, policy, _environment(env), directory, streams, timeout_s)
             else:
                 code = run(command, env, directory, timeout_s, (output, errors))
             return code, _text(output), _text(errors)
-
-
-def _addresses(app: App) -> dict[str, Address]:
-    return {name: app.address(name) for name in dict.fromkeys(app.roles.values()) if app.node(name).address}
 
 
 def _environment(env: Mapping[str, str]) -> dict[str, str]:

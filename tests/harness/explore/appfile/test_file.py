@@ -8,7 +8,7 @@ import pytest
 
 from crosswind.clusters.proxies.socket_watch.outside_calls import _mentions
 from crosswind.harness.cli import main
-from crosswind.harness.explore.appfile import roles, shell
+from crosswind.harness.explore.appfile import shell, variables
 from crosswind.harness.explore.appfile.file import read
 from crosswind.harness.explore.appfile.replay import Request, visible
 from crosswind.system.interface import Address
@@ -50,6 +50,20 @@ GOOD = DB + API + 'commands.pay = "curl $URL"\n'
         (GOOD + 'may_reach = ["http://me:hunter22@search"]', "", "may_reach: expected a list of hosts"),
         (GOOD + 'may_write = "app.toml/out"', "", "Not a directory; create it first"),
         (GOOD, "--seed=1 pay+buy", "pay+buy: expected a command of app.toml"),
+        (GOOD.replace("18000", "[18000, 18001]"), "", "or several with names, such as"),
+        (GOOD.replace("18000", "{ a = 18000, b = 18000 }"), "", "two names have the same number"),
+        (GOOD.replace("18000", "{ a = 18000, b = 18001 }") + 'roles.api_b = "stub"', "", "both set $API_B"),
+        (GOOD.replace('"serve"', '"serve", ready = "$DB_URL/up"'), "", "expected a URL at a port of api"),
+        (GOOD + 'roles.jobs = { run = "x", ready = "$URL/up" }', "", "a URL needs `port`"),
+        (
+            GOOD.replace('"serve"', '"serve", variables = ["DBURL"]'),
+            "",
+            "no variable 'DBURL'; choose from API,",
+        ),
+        (GOOD + "env = { A = [1] }", "", "env.A: expected a variable name"),
+        (GOOD + '[env]\nprepare = "x"', "", "env.prepare: `prepare` is a key of the whole file"),
+        (DB + API + '[commands]\nenv = { A = "x" }', "", "move it above the first [heading]"),
+        (GOOD, "--check --dry-run", "leave one of them out"),
         (GOOD, "--", "give either --record"),
         (GOOD, "--record -- true", "give either --record"),
         (GOOD, "-- no-such-program x", "no-such-program: no such program"),
@@ -82,7 +96,7 @@ def test_inherited_urls_lead_to_the_roles(tmp_path, monkeypatch):
         'export OF_FILE="postgresql+psycopg://me@localhost/dev"\nQUEUE=amqp://localhost\n'
     )
     monkeypatch.setenv("DATABASE_URL", "postgres://me:hunter22@localhost:5432/dev")
-    env = roles.variables(
+    env = variables.variables(
         read(tmp_path / "app.toml"), {"db": Address("127.1.1.1:1"), "api": Address("127.1.1.2:2")}
     )
     assert [env[it] for it in ("DATABASE_URL", "OF_FILE", "QUEUE", "PGHOST", "URL")] == [
@@ -92,7 +106,7 @@ def test_inherited_urls_lead_to_the_roles(tmp_path, monkeypatch):
         "127.1.1.1",
         "http://127.1.1.2:2",
     ]
-    assert roles.expand("${DB}/$DB_PORT/pa$word", env) == "127.1.1.1:1/1/pa$word"
+    assert variables.expand("${DB}/$DB_PORT/pa$word", env) == "127.1.1.1:1/1/pa$word"
 
 
 @pytest.mark.parametrize(
@@ -114,7 +128,7 @@ def test_redis_databases_booleans_and_allowed_servers_stay_as_they_are(tmp_path)
     (tmp_path / "app.toml").write_text(f'may_reach = "mq:5672"\nroles.db = "redis"\n{worker}')
     (tmp_path / ".env").write_text("A='redis://:pw@localhost/2'\nB=redis://cache?db=13\nC=amqp://mq\n")
     file = read(tmp_path / "app.toml")
-    env = roles.variables(file, {"db": Address("127.1.1.1:1")})
+    env = variables.variables(file, {"db": Address("127.1.1.1:1")})
     assert list(map(env.get, "ABC")) == ["redis://127.1.1.1:1/2", "redis://127.1.1.1:1/13", None]
     assert file.services["jobs"].env == {"ON": "true"}
 
