@@ -60,6 +60,7 @@ nav:
       - docs/cluster-jobs.md
   - How-to:
       - docs/triage.md
+      - docs/first-run.md
       - docs/ci.md
       - docs/hunt.md
       - docs/scripted-tests.md

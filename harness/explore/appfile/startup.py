@@ -11,14 +11,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.machine import host, scratch
-from crosswind.reports.words import visible
+from crosswind.clusters.machine import scratch
+from crosswind.clusters.user.starting import LOGS
+from crosswind.reports.words import shorten, visible
 
 # A quicker step gets no line, so that a quick start leaves the screen to the findings.
 _SLOW_S = 2.0
 # A step that takes this long may hang. It gets a line with the role's output, and again each time that it doubles.
 _VERY_SLOW_S = 20.0
 _POLL_S = 0.1
+_LINE_CHARACTERS = 160
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,8 +106,12 @@ class Startup:
 
 
 def _last_line(logs: Path | None) -> str:
+    """Return the end of a sentence with the newest line of a role's output, or "" if it has none."""
+    if not logs:
+        return ""
     try:
-        line = host.last_line(host.output(logs)) if logs else ""
+        newest_log = max((logs / name for name in LOGS), key=lambda log: log.stat().st_mtime_ns)
+        lines = newest_log.read_text("utf-8", "replace").strip().splitlines()
     except OSError:  # the role has not begun to run
         return ""
-    return f"; its last line: {line}" if line else ""
+    return f"; its last line: {shorten(lines[-1].strip(), _LINE_CHARACTERS)}" if lines else ""

@@ -1,5 +1,6 @@
 """What a new user meets first: the start, a recording that fails, --check, and the templates."""
 
+import os
 import time
 from pathlib import Path
 
@@ -101,7 +102,8 @@ def test_a_slow_step_is_named_and_then_its_last_line(tmp_path, monkeypatch, caps
     monkeypatch.setattr(startup, "_SLOW_S", 0.0)
     monkeypatch.setattr(startup, "_VERY_SLOW_S", 0.1)
     (tmp_path / "stdout.log").write_text("Applying 0001\nApplying 0002\n")
-    (tmp_path / "stderr.log").touch()
+    (tmp_path / "stderr.log").write_text("an old warning\n")
+    os.utime(tmp_path / "stderr.log", (0, 0))
     start = startup.Startup()
     output = ""
     with start.explaining():
