@@ -192,3 +192,28 @@ def test_a_call_to_an_unknown_image_is_a_gap_until_it_is_explained(setting, expl
     code, output = explore("app.toml", "order", "--faults=lose-request")
     assert code == (0 if setting else 2), output
     assert ('write `services.queue = "server"`' in output) == (not setting), output
+
+
+@pytest.mark.long
+def test_a_further_port_is_recorded_if_entry_names_it(explore, shop, listener):
+    admin_port = listener.getsockname()[1]
+    listener.close()
+    shutil.copy(Path(__file__).parents[1] / "harness/explore/appfile/desk.py", shop / "app")
+    service = {
+        "image": "${PYTHON_IMAGE}",
+        "command": "python3 /app/desk.py",
+        "volumes": ["./app:/app"],
+        "environment": {"HOST": "0.0.0.0", "PORT": "80", "PORT_ADMIN": "81", "LEDGER": "http://books.test"},
+        "ports": ["18045:80", f"{admin_port}:81"],
+    }
+    (shop / "desk.yml").write_text(json.dumps({"services": {"api": service}}))
+    (shop / "desk.toml").write_text('compose = "desk.yml"\nstubs = ["books.test"]\n')
+    advice = 'entry = ["api", "api:81"]'
+    assert advice in explore("desk.toml", "--dry-run")[1]
+
+    (shop / "desk.toml").write_text((shop / "desk.toml").read_text() + advice)
+    script = f"curl -fsS -X POST $URL/orders; curl -fsS -X POST localhost:{admin_port}/clients"
+    code, output = explore("desk.toml", "--check", "--", script)
+    assert code == 0, output
+    assert "POST /orders   answered 200" in output
+    assert "POST /clients  answered 200" in output

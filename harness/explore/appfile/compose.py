@@ -5,15 +5,25 @@ Connections to the file's published ports go to Crosswind's own instances of the
 
 from __future__ import annotations
 
+import json
 import re
 import socket
+from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import replace
 
 from crosswind.clusters.container import holders
 from crosswind.clusters.container.compose_services import NOT_HTTP, Service, Stack
 from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRole, expect_roles
+from crosswind.harness.explore.appfile.file import (
+    AppFile,
+    ServiceRole,
+    StoreRole,
+    endpoint,
+    expect_roles,
+    role_and_port,
+)
 from crosswind.harness.scripted import App
 from crosswind.reports.secrets import learn_settings
 from crosswind.system.interface import Address
@@ -51,7 +61,8 @@ def with_roles(file: AppFile, *, is_dry: bool = False) -> AppFile:
     # Only a store whose protocol Crosswind knows has a `login`. All other services are programs.
     programs = [name for name, service in running.items() if not service.login]
     expect_roles("restart", file.rules.restart, programs, "a program")
-    expect_roles("entry", file.entries, programs, "a program")
+    expect_roles("entry", [role_and_port(name)[0] for name in file.entries], programs, "a program")
+    further_ports = _further_ports(file)
 
     # The servers that publish an HTTP port are recorded. If none does, the likeliest server is.
     servers = [name for name in programs if not running[name].is_store and running[name].kind != "worker"]
@@ -61,30 +72,50 @@ def with_roles(file: AppFile, *, is_dry: bool = False) -> AppFile:
     entries = dict(file.entries)
     for name in published_servers or servers[:1]:
         entries.setdefault(name, 0)  # 0 lets the recorder listen on any port
+        # A further port may speak another protocol, so it is recorded only if the user says so.
+        first_port, *ports = [*(running[name].ports or ()), *running[name].published] or [0]
+        for port in sorted(set(ports) - {first_port} - NOT_HTTP - set(further_ports[name])):
+            entry = list(dict.fromkeys([next(iter(entries)), *file.entries, endpoint(name, str(port))]))
+            print(
+                f"  port {port} of {name} is not recorded; if it speaks HTTP, set entry = {json.dumps(entry)}"
+            )
 
     kept_ports: set[int] = set()
     if file.compose.keep_ports:
         for service in running.values():
             kept_ports.update(service.published.values())
-    roles = {name: _role(service) for name, service in running.items()}
+    roles = {name: _role(service, further_ports[name]) for name, service in running.items()}
     return replace(file, roles=roles, entries=entries, kept_ports=kept_ports)
 
 
+def _further_ports(file: AppFile) -> defaultdict[str, list[int]]:
+    """Return {role: the ports of its container that `entry` names}. Raises PlanError."""
+    ports = defaultdict(list)
+    for role, port in map(role_and_port, file.entries):
+        if port is None:
+            continue
+        if not re.fullmatch("[1-9][0-9]{0,4}", port):
+            raise PlanError(f'{file.path}: entry: expected a port of the container, as in "{role}:8001"')
+        ports[role].append(int(port))
+    return ports
+
+
 def published(file: AppFile, app: App) -> dict[str, Address]:
-    """Return {role: localhost address} for each recorded role whose first port is published.
+    """Return {endpoint: localhost address} for each recorded endpoint that is published.
 
     Commands must use this address, since cookies and the application's trusted origins depend on the host name.
     """
     if not file.kept_ports:
         return {}
     addresses = {}
-    for role in file.entries:
-        services = {holders.role_of(name): service for name, service in _cluster(app).stack.services.items()}
+    services = {holders.role_of(name): service for name, service in _cluster(app).stack.services.items()}
+    for name in file.entries:
+        role, further_port = role_and_port(name)
         # A node's addresses are keyed by the ports of its container. A role that was not started has no node.
         ports = list(app.node(role).address) if role in app.roles.values() else []
-        published_port = services[role].published.get(int(ports[0])) if ports else None
+        published_port = services[role].published.get(int(further_port or ports[0])) if ports else None
         if published_port:
-            addresses[role] = Address(f"localhost:{published_port}")
+            addresses[name] = Address(f"localhost:{published_port}")
     return addresses
 
 
@@ -104,10 +135,15 @@ def _cluster(app: App) -> StackCluster:
     return cluster
 
 
-def _role(service: Service) -> StoreRole | ServiceRole:
+def _role(service: Service, further_ports: Sequence[int]) -> StoreRole | ServiceRole:
     if login := service.login:
         return StoreRole(login.protocol, None, login.database, login.user, login.password)
-    return ServiceRole("", next(iter(service.published.values()), None))
+    first_port = next(iter(service.published.values()), None)
+    # A further port is named by its number in the container. Commands know it by its published number.
+    named_ports = {str(port): service.published.get(port, port) for port in further_ports}
+    return ServiceRole(
+        "", first_port, named_ports={"main": first_port or 0, **named_ports} if named_ports else {}
+    )
 
 
 def _rank(service: Service, stack: Stack) -> tuple[int, bool]:

@@ -238,7 +238,10 @@ KEYS: _Keys = {
     ),
     "timeout_s": _SECONDS,
     "start_s": _SECONDS,
-    "entry": (_is_text, 'the name of a role, such as "api"'),
+    "entry": (
+        lambda value: value and _is_texts(value),
+        'the name of a role, such as "api", or a list of them',
+    ),
     "front": _PORT,
     "compose": (
         lambda value: value and _is_texts(value),
@@ -315,17 +318,19 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     if not compose:
         expect_roles("restart", _as_list(table.get("restart", [])), services, "`run`")
         expect_roles("entry", _as_list(table.get("entry", [])), servers, "`port`")
-    # The entry is the role whose requests are recorded. By default it is "api", or else the last server.
-    entry = table.get("entry")
-    if not entry and servers:
-        entry = "api" if "api" in servers else servers[-1]
+    # The entries are the roles whose requests are recorded. By default that is "api", or else the last server.
+    entry_names = _as_list(table.get("entry", ["api"] if "api" in servers else servers[-1:]))
+    entries: dict[str, int] = {}
+    for name in entry_names:
+        # With a Compose file, the name may be that of a further port, such as "api:8001".
+        role, _ = role_and_port(name)
+        entries |= dict.fromkeys(services[role].endpoints(role) if role in services else (role, name), 0)
+    if entries:
+        entries[next(iter(entries))] = table.get("front", 0)
 
     for name, service in services.items():
-        ready = _ready(name, service, is_entry=name == entry)
+        ready = _ready(name, service, is_entry=name in entry_names[:1])
         roles[name] = replace(service, ready=ready, env=shared_env | dict(service.env))
-    entries = dict.fromkeys(services[entry].endpoints(entry), 0) if entry in services else {}
-    if entry:
-        entries[entry] = table.get("front", 0)
 
     return AppFile(
         path=path,

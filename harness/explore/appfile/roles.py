@@ -62,13 +62,15 @@ def system(
 
 
 def addresses_of(file: AppFile, nodes: Iterable[Node]) -> dict[str, Address]:
-    """Return {endpoint: the address at which others reach it}."""
+    """Return {endpoint: the address at which others reach it}. Raises PlanError."""
     addresses = {}
     for node in nodes:
         if node.address:
             addresses[node.role] = next(iter(node.address.values()))
         if node.role in file.services:
             for port_name in list(file.services[node.role].named_ports)[1:]:
+                if port_name not in node.address:  # only a container may lack one
+                    raise PlanError(f"{file.path}: entry: {node.role} does not listen on port {port_name}")
                 addresses[endpoint(node.role, port_name)] = node.address[port_name]
     return addresses
 

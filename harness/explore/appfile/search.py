@@ -324,9 +324,9 @@ class _RecordingSession:
             raise PlanError(
                 f"{self._file.path}: {', '.join(self._listeners)} has no port; set `entry` to a service that has a port"
             )
-        for role, address in compose.published(self._file, app).items():
-            listeners[role] += compose.hand_over(app, address.port)
-            self.addresses[role] = address
+        for endpoint, address in compose.published(self._file, app).items():
+            listeners[endpoint] += compose.hand_over(app, address.port)
+            self.addresses[endpoint] = address
         return listeners
 
     def _run(self, app: App, fronts: Mapping[str, Address]) -> int | None:

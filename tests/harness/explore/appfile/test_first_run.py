@@ -58,6 +58,11 @@ def test_every_service_gets_the_top_level_env_and_its_own_wins(tmp_path):
     assert file.services["jobs"].env == {"LEDGER": "$DB_URL", "A": "1"}
 
 
+def test_each_port_of_each_entry_is_recorded(tmp_path):
+    text = 'entry = ["shop", "api"]\nfront = 18043\nroles.shop = { port = 18044, run = "x" }' + DESK
+    assert list(parsed(tmp_path, text).entries.items()) == [("shop", 18043), ("api", 0), ("api:admin", 0)]
+
+
 def test_a_command_may_still_be_called_env(tmp_path):
     assert parsed(tmp_path, DESK + '[commands]\nenv = "curl $URL"').commands == {"env": "curl $URL"}
 
