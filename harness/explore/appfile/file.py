@@ -379,7 +379,7 @@ def _ready(name: str, service: ServiceRole, *, is_entry: bool) -> str | ReadyUrl
     # {the suffix of the variables of a port: its number}
     ports = {"": service.port}
     ports |= {variable(f"_{port_name}"): port for port_name, port in service.named_ports.items()}
-    ports_by_origin = {}
+    ports_by_origin: dict[str, int] = {}
     for suffix, port in ports.items():
         origins = [f"http://$HOST:$PORT{suffix}", f"http://$HOST:{port}", f"http://${variable(name)}{suffix}"]
         if is_entry:
