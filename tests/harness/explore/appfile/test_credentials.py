@@ -65,7 +65,7 @@ def test_a_login_is_repeated_with_its_form_but_other_work_is_not(server):
 
     bearer = send("/login", csrf=send("/form")["csrf"])["it"]
     send("/pay", bearer, order=send("/orders", bearer)["it"])
-    app = SimpleNamespace(address=lambda _: SimpleNamespace(host="127.0.0.1", port=server.server_port))
+    app = SimpleNamespace(address=lambda *_: SimpleNamespace(host="127.0.0.1", port=server.server_port))
     stores = SimpleNamespace(reset=bool, read=lambda since=None: ())
     bench = SimpleNamespace(app=app, stores=stores)
     keyring = Keyring(recording, 60)

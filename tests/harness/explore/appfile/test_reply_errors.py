@@ -28,7 +28,7 @@ class Echo(BaseHTTPRequestHandler):
 def reply_with(text, recorded_status):
     with HTTPServer(("127.0.0.1", 0), Echo) as server:
         Thread(target=server.handle_request, daemon=True).start()
-        app = SimpleNamespace(address=lambda _: SimpleNamespace(host="127.0.0.1", port=server.server_port))
+        app = SimpleNamespace(address=lambda *_: SimpleNamespace(host="127.0.0.1", port=server.server_port))
         return replay(Request("api", "POST", "/", (), text.encode()), recorded_status, 60, app)
 
 
