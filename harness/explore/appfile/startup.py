@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -20,7 +21,6 @@ _SLOW_S = 2.0
 # A step that takes this long may hang. It gets a line with the role's output, and again each time that it doubles.
 _VERY_SLOW_S = 20.0
 _POLL_S = 0.1
-_LINE_CHARACTERS = 160
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,16 +97,16 @@ class Startup:
                     continue
 
                 if due_s < _VERY_SLOW_S:
-                    line = f"waiting for {step}"
+                    text = f"waiting for {visible(step)}\n"
                 else:
-                    line = f"still waiting for {step}, after {due_s:.0f} s{_last_line(stage.logs)}"
+                    text = f"still waiting for {visible(step)}, after {due_s:.0f} s\n{_last_line(stage.logs)}"
                 # One write, since the search prints from another thread.
-                print(f"{visible(line)}\n", end="", flush=True)
+                print(text, end="", flush=True)
                 due_s = max(_VERY_SLOW_S, 2 * due_s)
 
 
 def _last_line(logs: Path | None) -> str:
-    """Return the end of a sentence with the newest line of a role's output, or "" if it has none."""
+    """Return the newest line of a role's output, cut to the terminal's width, or "" if it has none."""
     if not logs:
         return ""
     try:
@@ -114,4 +114,5 @@ def _last_line(logs: Path | None) -> str:
         lines = newest_log.read_text("utf-8", "replace").strip().splitlines()
     except OSError:  # the role has not begun to run
         return ""
-    return f"; its last line: {shorten(lines[-1].strip(), _LINE_CHARACTERS)}" if lines else ""
+    width = shutil.get_terminal_size().columns
+    return f"  {shorten(lines[-1].strip(), width - 2)}\n" if lines else ""

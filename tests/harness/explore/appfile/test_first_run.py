@@ -117,9 +117,10 @@ def test_a_slow_step_is_named_and_then_its_last_line(tmp_path, monkeypatch, caps
         while "still" not in output and time.monotonic() < deadline_s:
             time.sleep(0.02)
             output += capsys.readouterr().out
-    assert output.splitlines()[:2] == [
+    assert output.splitlines()[:3] == [
         "waiting for `setup` of api",
-        "still waiting for `setup` of api, after 0 s; its last line: Applying 0002",
+        "still waiting for `setup` of api, after 0 s",
+        "  Applying 0002",
     ]
 
 
