@@ -8,8 +8,10 @@ from collections.abc import Iterator
 from crosswind.harness.explore.appfile.file import AppFile
 from crosswind.harness.explore.appfile.recorder import Outcome, Recording
 from crosswind.harness.explore.appfile.replay import visible as text_of_page
+from crosswind.harness.explore.running.evidence import log_lines
 from crosswind.harness.scripted import App
 from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.secrets import hide
 from crosswind.reports.words import shorten, visible
 
 _BODY_CHARACTERS = 300
@@ -50,7 +52,7 @@ def evidence_of(recording: Recording, app: App) -> Iterator[str]:
         yield _ready_advice(failure.request.role)
     # The body of a server's error seldom names its cause.
     for role in {outcome.request.role for outcome in failures if outcome.status >= "500"}:
-        if output_lines := app.output(role).strip().splitlines()[-_OUTPUT_LINES:]:
+        if output_lines := log_lines(app.output(role).strip(), hide)[-_OUTPUT_LINES:]:
             yield f"the last lines of {role}:"
             yield from (f"  {shorten(line, _BODY_CHARACTERS)}" for line in output_lines)
 

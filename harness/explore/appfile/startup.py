@@ -14,6 +14,8 @@ from pathlib import Path
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import scratch
 from crosswind.clusters.user.starting import LOGS
+from crosswind.harness.explore.running.evidence import log_lines
+from crosswind.reports.secrets import hide
 from crosswind.reports.words import shorten, visible
 
 # A quicker step gets no line, so that a quick start leaves the screen to the findings.
@@ -111,7 +113,7 @@ def _last_line(logs: Path | None) -> str:
         return ""
     try:
         newest_log = max((logs / name for name in LOGS), key=lambda log: log.stat().st_mtime_ns)
-        lines = newest_log.read_text("utf-8", "replace").strip().splitlines()
+        lines = log_lines(newest_log.read_text("utf-8", "replace").strip(), hide)
     except OSError:  # the role has not begun to run
         return ""
     width = shutil.get_terminal_size().columns

@@ -106,7 +106,7 @@ def test_the_django_template_names_the_projects_package(tmp_path):
 def test_a_slow_step_is_named_and_then_its_last_line(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(startup, "_SLOW_S", 0.0)
     monkeypatch.setattr(startup, "_VERY_SLOW_S", 0.1)
-    (tmp_path / "stdout.log").write_text("Applying 0001\nApplying 0002\n")
+    (tmp_path / "stdout.log").write_text("Applying 0001\n\x1b[1mApplying 0002\x1b[0m\n")
     (tmp_path / "stderr.log").write_text("an old warning\n")
     os.utime(tmp_path / "stderr.log", (0, 0))
     start = startup.Startup()
