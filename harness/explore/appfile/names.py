@@ -42,7 +42,9 @@ def routes_of(requests: Sequence[Recorded]) -> dict[Recorded, str]:
         method, path, *operation = masked_route.split(" ")
         segments = path.split("/")
         words = ["", *re.sub(r"^\w+://[^/]*", "", request.request.path).lstrip("/").split("/")]
-        for index, word in enumerate(words[: len(segments)]):
+        # A masked route ends after eight segments, but "on" or "off" may come later.
+        segments += ["*"] * (len(words) - len(segments))
+        for index, word in enumerate(words):
             if segments[index] == "*" and _is_fixed(word, words[:index], possible_ids):
                 segments[index] = word
         routes[request] = " ".join([method, "/".join(segments), *operation])

@@ -28,6 +28,7 @@ USER = Change("users", "1", {"name": "admin", "link": "abc7", "status": "draft"}
         ("/token/swordfish", "/token/*", "/token/*"),
         ("/users/user1", "/users/*", "/users/*"),
         ("/abc7", "/*", "/*"),
+        ("/a/b/c/d/e/f/g/7/on", "/a/b/c/d/e/f/g/*/on", "/a/b/c/d/e/f/g/*"),
     ],
 )
 def test_a_name_has_the_fixed_words_and_no_id(path, name, previous_name):
