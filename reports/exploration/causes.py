@@ -85,6 +85,7 @@ def _traits_of_statements(trial: Trial) -> set[object]:
     is_race = bool(trial.steps)
     if last.place:
         # A shared function may read for many requests. Such a read is one cause only if it leads to the same table.
-        return {(is_race, last.text, last.place, statements[0].table)}
+        # A fault at one statement can expose different bugs of its callers, and their remedies tell them apart.
+        return {("race" if is_race else remedy, last.text, last.place, statements[0].table)}
     # Without lines, a race has the same cause if both its read and its write are the same.
     return {tuple(statement.text for statement in statements)} if is_race and statements[1:] else set()

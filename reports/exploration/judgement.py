@@ -214,11 +214,13 @@ class Judgement(Exploration):
         return next(trial for trial in self.trials if f"{trial.case}: {trial.name}" == finding.trials[0])
 
     def ranking(self, finding: Finding) -> Ranking:
-        """Return the ranking of a finding's worst difference, among those that the baseline lacks if there are any."""
-        lacking_entries = self.lacking(finding)
-        return ranking_of(
-            finding, self.table_use, [part for part in finding.parts if part.entry in lacking_entries]
-        )
+        """Return the ranking of a finding's worst difference, among those for which it fails, if it does."""
+        if self.accepted:
+            lacking_entries = self.lacking(finding)
+            failing_parts = [part for part in finding.parts if part.entry in lacking_entries]
+        else:
+            failing_parts = [part for part in finding.parts if not part.guess]
+        return ranking_of(finding, self.table_use, failing_parts)
 
     def causes(self, findings: Iterable[Finding]) -> list[Cause]:
         """Return the causes of some findings, the worst first."""

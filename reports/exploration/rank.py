@@ -31,18 +31,18 @@ class Rank(StrEnum):
 
 
 class Harm(StrEnum):
-    """What a difference means for the application's users. The worst comes first."""
+    """What a difference means for the application's users, in the words of the first screen. The worst comes first."""
 
-    WRONG_DATA = "wrong data"
+    WRONG_DATA = "wrong despite success"
     WORKS_TWICE = "works twice"
     REPEATED_CALL = "repeated call"
     HALF_DONE = "half done"
     OUTAGE = "outage"
     WRONG_REPLY = "wrong reply"
-    PERHAPS_HISTORY = "perhaps history"
-    PERHAPS_HARMLESS = "perhaps harmless"
-    HISTORY = "history"
-    ERROR_REPLY = "error reply"
+    PERHAPS_HISTORY = "perhaps only history"
+    PERHAPS_HARMLESS = "may be harmless"
+    HISTORY = "only history"
+    ERROR_REPLY = "data is right"
     LIKELY_HARMLESS = "likely harmless"
 
 

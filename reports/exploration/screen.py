@@ -79,9 +79,8 @@ def _cause_lines(causes: Sequence[Cause], result: Judgement) -> list[str]:
     number_width = len(str(len(causes)))
     lines = []
     for number, cause in enumerate(causes, 1):
-        line = (
-            f"{number:{number_width}}. {overview.label(cause, result):6}  {overview.overview(cause, result)}"
-        )
+        line = f"{number:{number_width}}. {overview.label(cause, result):6}  "
+        line += f"{cause.ranking.harm}: {overview.overview(cause, result)}"
         lines.append(f"{line}, at {cause.place}" if cause.place else line)
     return lines
 

@@ -119,6 +119,13 @@ def test_a_lost_row_of_history_is_not_of_low_rank():
     assert rank_of(finding, [UPDATE, ADD]) is Rank.MEDIUM
 
 
+def test_a_difference_that_fails_nothing_does_not_raise_the_rank_of_another(tmp_path):
+    finding = error_reply()
+    finding.parts += finding_in("sessions", guess=Guess("it looks like a session", is_by_name=True)).parts
+    assert explored(finding).ranking(finding).rank is Rank.LOW
+    assert explored(finding, baseline=tmp_path / "empty.toml").ranking(finding).rank is Rank.MEDIUM
+
+
 def test_a_later_trial_without_an_error_raises_the_rank():
     result = explored(finding_in("orders", after_failure=True), finding_in("orders"))
     [finding] = result.findings
@@ -139,10 +146,10 @@ def test_the_trial_with_the_worst_harm_stands_for_its_finding():
 
 def test_the_screen_has_the_worst_first_and_in_full():
     printed = screen(explored(error_reply(), half_done(), lost_data()))
-    assert [line.split()[:3] for line in printed.splitlines()[1:4]] == [
-        ["1.", "high", "`accounts`"],
-        ["2.", "medium", "`comments`"],
-        ["3.", "low", "an"],
+    assert [line.partition(":")[0] for line in printed.splitlines()[1:4]] == [
+        "1. high    wrong despite success",
+        "2. medium  half done",
+        "3. low     data is right",
     ]
     assert "Rank: high, because all replies were successes, but data is lost." in printed
     assert printed.count("Name: ") == 1
@@ -153,7 +160,10 @@ def test_a_history_that_many_requests_double_is_one_cause():
     result = explored(*(finding_in("notes", case=name) for name in names))
     for name in names:
         run_alone(result, name, UPDATE, ADD)
-    assert "1. low     `notes` is doubled, after a fault in close, assign, rename\n\n" in screen(result)
+    assert (
+        "1. low     only history: `notes` is doubled, after a fault in close, assign, rename\n\n"
+        in screen(result)
+    )
     assert verdict(result) == ("FAIL", "3 findings with 1 cause in 3 trials")
     assert [finding.name for finding in for_ci(result).findings] == [f"serial:{name}:notes" for name in names]
 
