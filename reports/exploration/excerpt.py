@@ -21,6 +21,7 @@ _MAX_SHOWN = 8
 SQL = ("postgres", "mysql")
 _CHANGES = re.compile(r"(^|, )(INSERT|UPDATE|DELETE|MERGE|COPY|REPLACE|CALL)\b")
 _SENDS_JOB = re.compile(r"\b([LR]PUSH|XADD|H?PUB(LISH)?|ENQUEUE|PRODUCE)\b", re.IGNORECASE)
+_SESSIONS = re.compile(r"(?i)(?:^|_)sessions?$")
 _CONSTRAINTS = ("duplicate key", "foreign key violation", "check violation", "exclusion violation")
 
 
@@ -194,7 +195,11 @@ def conflict_in(trial: Trial, statements: Sequence[Statement]) -> Conflict | Non
     if not trial.steps:
         return None
     # The search below is cubic, so it looks only at the first writes.
-    writes = [(index, statement) for index, statement in enumerate(statements) if statement.writes][:50]
+    writes = [
+        (index, statement)
+        for index, statement in enumerate(statements)
+        if statement.writes and not _only_saves_session(trial, statement)
+    ][:50]
     # All times here are positions in `statements`. A write becomes visible to others at its commit.
     visible_at = {index: _visible_at(statements, index) for index, _ in writes}
 
@@ -215,6 +220,11 @@ def conflict_in(trial: Trial, statements: Sequence[Statement]) -> Conflict | Non
         return None
     _, likeliest_conflict = min(ranked_conflicts, key=lambda ranked: ranked[0])
     return likeliest_conflict
+
+
+def _only_saves_session(trial: Trial, write: Statement) -> bool:
+    """Tell whether a write saves a session that is not wrong. Nearly every race has a stale read of its session."""
+    return bool(trial.finding and _SESSIONS.search(write.table)) and table_rank(trial, write) == 2
 
 
 def _visible_at(statements: Sequence[Statement], write_at: int) -> int:

@@ -33,7 +33,8 @@ def short_lines(cause: Cause, width: int) -> list[str]:
     width -= len(_INDENT)
     remedy, statements_to_change = cause_of(cause.trial)
     placed_statements = [statement for statement in statements_to_change if statement.place]
-    if not placed_statements:
+    # Without a pattern, the statements to change are only all writes, and the likeliest line is enough.
+    if not (remedy and placed_statements):
         placed_statements = [
             statement for statement in excerpt_of(cause.trial) if statement.place == cause.place
         ][:1]
@@ -174,12 +175,16 @@ def _statement_row(statement: Statement, actor_width: int, text_width: int) -> s
 def _code_lines(statements: Sequence[Statement], width: int = 180, *, has_remarks: bool = True) -> list[str]:
     """Return each distinct line of code that sent one of these statements with its callers, or why it is unknown."""
     lines: list[str] = []
+    shown_frames = set()
     for statement in statements:
         frame = statement.place
+        if frame in shown_frames:
+            continue
         if not frame:
             if statement.remark and not statement.ends_transaction:
                 lines.append(f"Line unknown: {statement.remark}.")
             continue
+        shown_frames.add(frame)
         location = f"{frame.file}:{frame.line}  "
         code = shorten(frame.code, max(width - len(location), _MIN_CODE_WIDTH))
         line = location + code if code else str(frame)

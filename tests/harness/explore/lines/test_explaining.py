@@ -93,6 +93,14 @@ def test_findings_with_one_retried_statement_share_an_entry_and_keep_their_names
     assert names == [f"acknowledged:{case}:t" for case in "acb"]
 
 
+@pytest.mark.parametrize(("wrong_table", "remedy"), [("t", ""), ("app_sessions", remedies.OVERWRITE)])
+def test_the_race_of_a_session_explains_only_a_wrong_session(wrong_table, remedy):
+    save = "UPDATE app_sessions SET data = ?"
+    trial = trial_of("serial", "A SELECT data FROM app_sessions", f"B {save}", f"A {save}")
+    trial.finding.tables = [wrong_table]
+    assert remedies.cause_of(trial)[0] == remedy
+
+
 def race_with_duplicate_key(case="pay", outcome="duplicate key"):
     trial = trial_of("serial", f"A {READ}", f"B {READ}", f"B {INSERT}", f"A {INSERT}", case=case)
     trial.finding = Finding(Rule.SERIAL, case, "", ["error"], trials=["one"])
