@@ -7,8 +7,12 @@ import re
 import shutil
 import sys
 import textwrap
+import unicodedata
 
 _MIN_WIDTH = 40
+# A Chinese character takes two columns, but textwrap counts characters. While a line is wrapped, this code point stands
+# for the second column. Unicode reserves it for such internal use.
+_SECOND_COLUMN = "\ufdd0"
 # The start of a line below which its continuation is aligned: "2. high    ", "  found     " or plain spaces.
 _HANGING = re.compile(r" *\d+\. (?:high|medium|low|review) +| +(?:found|expected|Rank:) +")
 # Users copy commands, names and paths, so these lines must survive that.
@@ -26,7 +30,8 @@ def terminal_width() -> int | None:
 
 def wrapped(line: str, width: int | None) -> list[str]:
     """Break a line between words. A long word, such as a path, stays whole so that it can be copied."""
-    if not width or len(line) <= width:
+    columns = "".join(map(_one_character_per_column, line))
+    if not width or len(columns) <= width:
         return [line]
     if command_start := _BEFORE_COMMAND.match(line):
         return _wrapped_command(command_start[0], line[command_start.end() :], width)
@@ -34,9 +39,15 @@ def wrapped(line: str, width: int | None) -> list[str]:
         return [line]
     hanging = _HANGING.match(line)
     indent = len(hanging[0]) if hanging else len(line) - len(line.lstrip()) + 2
-    return textwrap.wrap(
-        line, width, subsequent_indent=" " * indent, break_long_words=False, break_on_hyphens=False
+    pieces = textwrap.wrap(
+        columns, width, subsequent_indent=" " * indent, break_long_words=False, break_on_hyphens=False
     )
+    return [piece.replace(_SECOND_COLUMN, "") for piece in pieces]
+
+
+def _one_character_per_column(character: str) -> str:
+    is_wide = unicodedata.east_asian_width(character) in ("W", "F")
+    return character + _SECOND_COLUMN if is_wide else character
 
 
 def _wrapped_command(prefix: str, command: str, width: int) -> list[str]:

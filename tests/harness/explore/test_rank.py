@@ -235,6 +235,10 @@ def test_a_gap_that_prevents_a_pass_keeps_its_remedy():
     assert gap in screen(result)
 
 
+def test_a_chinese_character_takes_two_columns():
+    assert wrapped("name=一二三四 city=五六七八", 20) == ["name=一二三四", "  city=五六七八"]
+
+
 def test_a_wrapped_command_still_has_its_arguments():
     arguments = ["POST /orders/*+POST /orders/*/cancel", "--seed=1", "it's  long", "--", "sh", "e2e.sh"]
     lines = wrapped("    Repeat: " + shlex.join(["printf", "%s\\n", *arguments]), 50)
