@@ -97,7 +97,7 @@ def test_faults_of_nodes_and_links_are_proven(app, api):
         pass
     with app.stopped("client-service"), pytest.raises(ConnectionError):
         api("/ask/stopped")
-    with app.fault("latency", "api", "db", extra_ms=5):
+    with app.fault("latency", "api", "db", extra_ms=50):
         api("/caller")
     assert app.eventually(lambda: api("/ask/again") == "True")
 
