@@ -1,6 +1,6 @@
 """Holds requests in the proxies, releases them one at a time, and detects when the system is idle.
 
-This module sees only connections. harness/scripted/schedule.py decides which actor a request belongs to, and which
+This module sees only connections. harness/scripted/schedule/ decides which actor a request belongs to, and which
 request is released next.
 """
 

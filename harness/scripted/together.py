@@ -193,7 +193,7 @@ class InOrder(Block):
     def release(self) -> None:
         """Let the actors run freely."""
         if self._schedule:
-            self._schedule.is_stopped = True
+            self._schedule.stop()
 
     def follow(self, stage: Stage) -> None:
         """Run one call of `together`."""
