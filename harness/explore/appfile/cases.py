@@ -21,7 +21,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile import lookups, partners
 from crosswind.harness.explore.appfile.credentials import CaseCredentials, Keyring
 from crosswind.harness.explore.appfile.names import masked_routes_of, names_of, routes_of
-from crosswind.harness.explore.appfile.partners import Example, Pair, rank
+from crosswind.harness.explore.appfile.partners import Example, Pair, Risk, rank, risk
 from crosswind.harness.explore.appfile.recorder import Recorded, Recording, work
 from crosswind.harness.explore.appfile.replay import READS
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, Rules
@@ -79,7 +79,7 @@ class Chooser:
         cases += self._races(kinds, is_named=bool(selected_names))
         cases += self._lookups()
 
-        # Two edits of one row are tried first, and logins and GETs last.
+        # What can lose data is tried first, and logins and GETs last.
         example_by_action = {example.action: example for example in self._examples}
         cases.sort(
             key=lambda case: partners.turn(
@@ -205,7 +205,8 @@ class Chooser:
             is_first = example is kind[0]
             is_likely = is_first and bool(example.facts)
             single_case = self._case(example, is_likely=is_likely)
-            race = self._case(example, example, is_likely=is_likely)
+            can_wait = risk((example, example)) is Risk.BLIND_WRITES
+            race = self._case(example, example, is_likely=is_likely and not can_wait)
             for case in (single_case, race):
                 yield replace(case, locate=partial(self._replayable, case, example))
             if is_first:
@@ -258,7 +259,8 @@ class Chooser:
         first_of_kind = {example: kind[0] for kind in kinds for example in kind}
         best_pair_by_kind = dict[Example, Pair]()
         for pair in reversed(ranked_pairs):
-            if all(example.facts or example.recorded.status >= "400" for example in pair):
+            can_wait = risk(races[pair][0]) is Risk.BLIND_WRITES
+            if not can_wait and all(example.facts or example.recorded.status >= "400" for example in pair):
                 best_pair_by_kind |= {first_of_kind[example]: pair for example in pair if example.facts}
         likely_pairs = set(best_pair_by_kind.values())
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from enum import IntEnum
 from functools import cached_property
-from itertools import pairwise
 
+from crosswind.harness.explore.appfile.checks import reads_first, writes_blindly
 from crosswind.harness.explore.appfile.recorder import Recorded
 from crosswind.harness.explore.appfile.replay import READS
 from crosswind.harness.explore.judgement.actions import Action, Case, LeftOut
@@ -66,6 +67,12 @@ class Example:
             for kind in kinds
         }
 
+    @cached_property
+    def checked_inserts(self) -> set[str]:
+        """Return the tables that the request reads before it inserts into them."""
+        tables = {table.rpartition(".")[2] for table, _ in self.rows["insert"]}
+        return {table for table in tables if reads_first(self.recorded.queries, table)}
+
     def mentions(self, rows: set[tuple[str, str]]) -> bool:
         return any(key and key in self.words for _, key in rows)
 
@@ -108,16 +115,48 @@ def rank(pair: Pair) -> tuple[int, ...]:
     )
 
 
-def turn(examples: Sequence[Example]) -> tuple[bool, bool]:
-    """Return a key that puts two edits of one row first, and logins and GETs last."""
+class Risk(IntEnum):
+    """What a race may do to the data, as far as the recording shows. Lower values are tried first."""
+
+    # Two different requests update one row, so one may write over the other's change.
+    LOST_UPDATE = 0
+    # A request reads a table and then inserts into it, so two may both find their row missing.
+    DOUBLE_INSERT = 1
+    OTHER = 2
+    # No request reads before it writes. Such a race waits for the second round.
+    BLIND_WRITES = 3
+
+
+def risk(pair: Pair) -> Risk:
+    """Return the risk of a race between two requests, which may be copies of one."""
+    first, second = pair
+    # Two different requests that both write two tables can deadlock without any read.
+    may_deadlock = first is not second and len(first.tables & second.tables) > 1
+    are_blind = all(
+        writes_blindly(one.recorded.queries, one.tables, other.tables) for one, other in (pair, pair[::-1])
+    )
+    if are_blind and not may_deadlock:
+        return Risk.BLIND_WRITES
+    if first.content != second.content and first.rows["update"] & second.rows["update"]:
+        return Risk.LOST_UPDATE
+    # Requests with different names seldom insert the same row, however many tables they share.
+    if first.action.name == second.action.name and first.checked_inserts & second.checked_inserts:
+        return Risk.DOUBLE_INSERT
+    return Risk.OTHER
+
+
+def turn(examples: Sequence[Example]) -> tuple[bool, Risk, bool]:
+    """Return a key that sorts the cases of one or two examples. Logins and GETs go last.
+
+    Among races of one risk, a request's race with its copy comes before its races with other requests.
+    """
     has_read_or_login = any(
         example.recorded.request.method in READS or example.recorded.may_log_in for example in examples
     )
-    edits_one_row_twice = any(
-        a is not b and a.action.name == b.action.name and a.rows["update"] & b.rows["update"]
-        for a, b in pairwise(examples)
-    )
-    return has_read_or_login, not edits_one_row_twice
+    if len(examples) != 2:
+        return has_read_or_login, Risk.OTHER, False
+    first, second = examples
+    return has_read_or_login, risk((first, second)), first.action.name != second.action.name
 
 
 @dataclass(frozen=True, slots=True, repr=False)

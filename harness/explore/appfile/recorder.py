@@ -14,6 +14,7 @@ from functools import cached_property
 from http.client import HTTPResponse
 from threading import Lock, Thread
 
+from crosswind.harness.explore.appfile.checks import Query, queries_in
 from crosswind.harness.explore.appfile.replay import READS, WITH_ERROR, Request, status_of
 from crosswind.harness.explore.appfile.tokens import COOKIE, tokens_of
 from crosswind.harness.explore.running.traffic import Traffic
@@ -43,6 +44,7 @@ class Recorded:
     text: its body, or None if that is long
     statements: the queries and calls that the application made for it, without their values
     tokens:     the values of the response that may be credentials
+    queries:    its requests to databases, in their order
     """
 
     request: Request
@@ -53,6 +55,7 @@ class Recorded:
     statements: frozenset[str] = frozenset()
     text: str | None = None
     tokens: Mapping[str, str] = field(default_factory=dict)
+    queries: tuple[Query, ...] = ()
 
     @cached_property
     def may_log_in(self) -> bool:
@@ -277,6 +280,7 @@ class Recorder:
             statements,
             text,
             tokens_of(response, body),
+            queries_in(self._traffic.messages),
         )
         self.recording.requests.append(recorded)
         if changes:

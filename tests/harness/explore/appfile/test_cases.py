@@ -5,21 +5,28 @@ import pytest
 from crosswind import Rules
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.cases import MAX_EXAMPLES, Chooser
+from crosswind.harness.explore.appfile.checks import queries_in
 from crosswind.harness.explore.appfile.recorder import Recorded, Recording
 from crosswind.harness.explore.appfile.replay import Request
 from crosswind.harness.explore.judgement.actions import Action
 from crosswind.harness.explore.judgement.pairs import of_commands
 from crosswind.harness.explore.state import Change
 from crosswind.reports.account import Account
-from crosswind.reports.exploration.result import TRIAL_VARIABLE
+from crosswind.reports.exploration.result import TRIAL_VARIABLE, Message
 
 ROW = Change("votes", "900", None, {"kind": "down"})
 
 
-def sent(line, *changes, status="200", statements=("INSERT votes",), text=""):
+def sent(line, *changes, status="200", statements=("INSERT votes",), text="", protocol=""):
     method, target, body = [*line.split(" ", 2), ""][:3]
     request = Request("api", method, target, (), body.encode())
-    return Recorded(request, status, None, None, changes, frozenset(statements), text)
+    replies = [
+        Message(0, "api", "db", "reply", it, 0, protocol, False, None, harmless=it.startswith("SELECT"))
+        for it in statements
+    ]
+    return Recorded(
+        request, status, None, None, changes, frozenset(statements), text, {}, queries_in(replies)
+    )
 
 
 def cases_of(*requests, wanted=(), account=None):
@@ -97,6 +104,53 @@ def test_the_best_partner_shares_a_row_or_deletes_the_parent():
         "PUT /me/name+PUT /me/town",
         "POST /polls/*/votes+DELETE /polls/*",
     ]
+
+
+def first_round(*requests):
+    return [case.title for case in cases_of(*requests) if case.is_likely and len(case.actions) == 2]
+
+
+def in_sql(line, change, *statements):
+    return sent(line, change, statements=statements, protocol="postgres")
+
+
+def test_the_first_round_begins_with_two_edits_of_a_row_and_then_a_checked_insert():
+    edit = "SELECT users", "UPDATE users"
+    titles = first_round(
+        in_sql("POST /votes", ROW, "SELECT sessions", "INSERT votes"),
+        in_sql("PUT /stock", Change("stock", "1", {"n": 2}, {"n": 1}), "SELECT stock", "UPDATE stock"),
+        in_sql("POST /tags", Change("tags", "5", None, {"name": "red"}), "SELECT tags", "INSERT tags"),
+        in_sql("PUT /me/name", Change("users", "1", {"name": "a"}, {"name": "b"}), *edit),
+        in_sql("PUT /me/town", Change("users", "1", {"town": "a"}, {"town": "b"}), *edit),
+    )
+    assert titles[:3] == ["PUT /me/name+PUT /me/town", "POST /tags+POST /tags", "PUT /stock+PUT /stock"]
+    assert "POST /votes+POST /votes" not in titles
+
+
+@pytest.mark.parametrize(
+    ("statements", "protocol", "can_wait"),
+    [
+        (["INSERT votes", "SELECT votes"], "postgres", True),
+        (["SELECT votes", "INSERT votes"], "postgres", False),
+        (["INSERT votes WHERE NOT EXISTS (SELECT 1 FROM votes)"], "postgres", False),
+        (["CALL cast_vote()"], "postgres", False),
+        (["INSERT votes"], "http", False),
+        ([], "", False),
+    ],
+)
+def test_a_race_waits_only_if_its_request_was_seen_to_write_without_a_read(statements, protocol, can_wait):
+    cases = cases_of(sent("POST /votes", ROW, statements=statements, protocol=protocol))
+    [race] = [case for case in cases if case.title == "POST /votes+POST /votes"]
+    assert race.is_likely is not can_wait
+    assert singles(cases) == {"POST /votes": True}
+
+
+def test_a_blind_write_races_in_the_first_round_with_a_request_that_reads_its_table():
+    titles = first_round(
+        in_sql("POST /votes", ROW, "INSERT votes"),
+        in_sql("POST /close", Change("polls", "1", {"n": 0}, {"n": 1}), "SELECT votes", "UPDATE polls"),
+    )
+    assert titles == ["POST /votes+POST /close"]
 
 
 @pytest.mark.parametrize(
