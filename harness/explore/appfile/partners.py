@@ -11,6 +11,7 @@ from functools import cached_property
 from crosswind.harness.explore.appfile.checks import reads_first, writes_blindly
 from crosswind.harness.explore.appfile.recorder import Recorded
 from crosswind.harness.explore.appfile.replay import READS
+from crosswind.harness.explore.appfile.tokens import COOKIE
 from crosswind.harness.explore.judgement.actions import Action, Case, LeftOut
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.pairs import MOST_RUNS, Shape, probe
@@ -72,6 +73,12 @@ class Example:
         """Return the tables that the request reads before it inserts into them."""
         tables = {table.rpartition(".")[2] for table, _ in self.rows["insert"]}
         return {table for table in tables if reads_first(self.recorded.queries, table)}
+
+    @cached_property
+    def seems_to_log_in(self) -> bool:
+        """Tell whether the request gets a cookie for a password, which in GraphQL may be a part of the query's text."""
+        has_cookie = any(location.startswith(COOKIE) for location in self.recorded.tokens)
+        return self.recorded.may_log_in or (has_cookie and "password" in self.words)
 
     def mentions(self, rows: set[tuple[str, str]]) -> bool:
         return any(key and key in self.words for _, key in rows)
@@ -151,7 +158,7 @@ def turn(examples: Sequence[Example]) -> tuple[bool, Risk, bool]:
     Among races of one risk, a request's race with its copy comes before its races with other requests.
     """
     has_read_or_login = any(
-        example.recorded.request.method in READS or example.recorded.may_log_in for example in examples
+        example.recorded.request.method in READS or example.seems_to_log_in for example in examples
     )
     if len(examples) != 2:
         return has_read_or_login, Risk.OTHER, False
