@@ -15,15 +15,22 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NotRequired, TypedDict
 
-from crosswind.clusters.proxies.exchanges import sql
+from crosswind.clusters.proxies.exchanges import mongodb, sql
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
-from crosswind.clusters.proxies.lock_waits import PROTOCOLS, CannotAsk, LockWaits, is_deadlock, may_block
+from crosswind.clusters.proxies.lock_waits import (
+    PROTOCOLS,
+    CannotAsk,
+    LockWaits,
+    UnseenHolder,
+    is_deadlock,
+    may_block,
+)
 from crosswind.clusters.proxies.pushes import Pushes, PushReport
 from crosswind.clusters.proxies.taps import Tap, Taps
 
 # After this time without a reply, a database is asked whether the statement waits for a lock.
 ASK_AFTER_S = 0.002
-# After this time it is guessed to wait: if the database denies it, and if it cannot be asked.
+# After this time it is guessed to wait: if the database denies it, and if it cannot be asked or names a stranger.
 SLOW_S = 3.0
 UNASKED_S = 0.5
 GAVE_UP = "its caller closed the connection while it was held"
@@ -379,6 +386,10 @@ class Gate:
             is_blocked = await self._servers[server].waits(request.exchange, tap.opening, peer_openings)
             timeout_s = SLOW_S
             doubt = f"{server} gave no reply within {SLOW_S:g} s, and named no lock of another actor"
+        except UnseenHolder:
+            is_blocked = False
+            timeout_s = UNASKED_S
+            doubt = f"it waited for a lock in {server} that a connection past the proxies held"
         except CannotAsk:
             is_blocked = False
             timeout_s = UNASKED_S
@@ -446,6 +457,8 @@ def _describe(request: _Request) -> RequestReport:
         touches = [part.rpartition(" ")[2] for part in name.split(", ")]
         if exchange.protocol in PROTOCOLS:  # Apart from Redis, these are the SQL protocols.
             writes = any(verb in name for verb in sql.WRITES)
+        elif exchange.protocol == "mongodb":
+            writes = name.partition(" ")[0] not in mongodb.PLAIN_READS
         else:  # In HTTP and other protocols, everything but a GET is assumed to write.
             writes = not name.startswith("GET")
     # A COMMIT or a ROLLBACK reads no rows and calls no function.

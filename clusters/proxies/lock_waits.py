@@ -30,6 +30,10 @@ class CannotAsk(Exception):
     """Raised if the server cannot be asked whether a request is waiting."""
 
 
+class UnseenHolder(Exception):
+    """Raised if a request waits for a lock, but the connection that holds it passes no proxy."""
+
+
 def may_block(exchange: Exchange) -> bool:
     """Tell whether this is a Redis command that waits for data."""
     name = exchange.name or ""
@@ -80,7 +84,7 @@ class LockWaits:
     async def waits(
         self, exchange: Exchange, opening: Sequence[Exchange], peers: Sequence[Sequence[Exchange]]
     ) -> bool:
-        """Return whether an unanswered request is waiting for a lock or for data. Raises CannotAsk.
+        """Return whether an unanswered request is waiting for a lock or for data. Raises CannotAsk and UnseenHolder.
 
         opening: the first exchanges of the request's connection
         peers:   the first exchanges of every proxied connection to the server
@@ -146,7 +150,7 @@ class LockWaits:
     async def _in_postgres(self, opening: Sequence[Exchange], peers: Sequence[Sequence[Exchange]]) -> bool:
         """Return whether another proxied connection blocks this one.
 
-        Other blockers do not count, since autovacuum takes locks too, and releases them by itself.
+        Another blocker raises UnseenHolder. It may be an actor, but also autovacuum, which ends by itself.
         """
         pid = _backend_pid(opening)
         if not pid:
@@ -167,7 +171,9 @@ class LockWaits:
             raise EOFError  # `waits` treats this like a broken connection, and reconnects next time.
         blocking_pids = set(map(int, re.findall(rb"\d+", pid_array[1])))
         proxied_pids = set(map(_backend_pid, peers))
-        return bool(proxied_pids & blocking_pids)
+        if blocking_pids and blocking_pids.isdisjoint(proxied_pids):
+            raise UnseenHolder
+        return bool(blocking_pids)
 
     async def _in_mysql(self, opening: Sequence[Exchange]) -> bool:
         """Return whether this connection waits for a lock, according to InnoDB's status and the process list.

@@ -19,7 +19,7 @@ from crosswind.harness.scripted.actors import Actors, Function
 from crosswind.harness.scripted.at_exchange import traps_of
 from crosswind.harness.scripted.blocks import Block
 from crosswind.harness.scripted.polling import NOTHING
-from crosswind.harness.scripted.schedule import NAMES, Schedule, Stage, Trace
+from crosswind.harness.scripted.schedule import NAMES, Pauses, Schedule, Stage, Trace
 from crosswind.harness.scripted.session import Session
 from crosswind.reports.exploration.order import TO, parse_order, split_turn
 
@@ -32,6 +32,7 @@ class Together:
         self.calls = 0
         self.order: InOrder | None = None
         self._busy = Lock()
+        self._pauses = Pauses()
 
     @cached_property
     def actors(self) -> Actors:
@@ -98,6 +99,7 @@ class Together:
                     pause_s=order.pause_s,
                     background=order.background,
                     steer=order.steer,
+                    pauses=self._pauses,
                 )
                 order.follow(stage)
             # Start the functions that no order has started.

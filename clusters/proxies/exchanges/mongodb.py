@@ -40,6 +40,8 @@ _ROUTINE = {
     *("replSetHeartbeat", "replSetUpdatePosition"),
 }
 _READS = {"find", "count", "distinct", "aggregate", "listCollections", "listIndexes", "listDatabases"}
+# The commands that never write. An aggregation can.
+PLAIN_READS = (_READS - {"aggregate"}) | {"getMore"}
 _WRITES = {"insert", "update", "delete", "findAndModify", "findandmodify", "bulkWrite"}
 # The value of these commands is a collection. That of others may be a user's name.
 _ON_COLLECTIONS = (

@@ -273,7 +273,7 @@ class RaceSource:
             if last_attempt.trial.outcome is not Outcome.OK or trace.missed_timer:
                 break
             is_disturbed = plan.point is None and self._timers.has_disturbed(plan.order, trace)
-            is_disturbed |= self._sleepers.have_disturbed(trace)
+            is_disturbed |= self._sleepers.have_disturbed(trace) or trace.was_hasty
             # `trace.left` means that the run has left the prescribed order.
             if not (is_disturbed or trace.left or is_sampled) and is_followed(trace.choices):
                 break

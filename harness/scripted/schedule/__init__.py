@@ -16,7 +16,9 @@ asleep. At that point, each actor has its next step ready, has ended, or is wait
 - in a blocking command of Redis, if no reply has come after two pings;
 - by polling (polling.py);
 - in time.sleep, for up to 10 s, if the kernel reports this for the thread of a sync function;
-- for anything else. This is guessed after 0.25 s and twice the longest known pause, or after 3 s for a slow statement.
+- for a lock that PostgreSQL says is held by a connection that passes no proxy. This is a guess, made after 0.5 s;
+- for anything else, such as a lock in its process or a pool. This is guessed once the actor is silent for 0.25 s longer
+  than it is known to pause at that place (pauses.py), or after 3 s for a slow statement.
 
 `choosing.py` decides who goes next, `driver.py` releases requests and waits, and `ledger.py` knows whose request is
 whose. `trace.py` has the record of a run, to which `remarks.py` adds what could not be tried.
@@ -24,6 +26,7 @@ whose. `trace.py` has the record of a run, to which `remarks.py` adds what could
 
 from crosswind.harness.scripted.schedule.choosing import MOST_POLLS, POLLING_S, Schedule
 from crosswind.harness.scripted.schedule.driver import PATIENCE_S, TIMER_S
+from crosswind.harness.scripted.schedule.pauses import Pauses
 from crosswind.harness.scripted.schedule.stage import Stage
 from crosswind.harness.scripted.schedule.trace import NAMES, Choice, Sleeper, Trace
 
@@ -34,6 +37,7 @@ __all__ = [
     "POLLING_S",
     "TIMER_S",
     "Choice",
+    "Pauses",
     "Schedule",
     "Sleeper",
     "Stage",

@@ -11,6 +11,7 @@ from crosswind.harness.scripted.polling import (
 )
 from crosswind.harness.scripted.schedule.ledger import Ledger
 from crosswind.harness.scripted.schedule.passing import Passing
+from crosswind.harness.scripted.schedule.pauses import Place, place_of
 from crosswind.harness.scripted.schedule.stage import Stage
 from crosswind.harness.scripted.schedule.trace import NAMES, Trace
 from crosswind.reports.exploration.order import (
@@ -27,6 +28,9 @@ RESTLESS_S = 2.0
 # How long an order that begins with a role's start waits for its timer.
 TIMER_S = 5.5
 POLL_INTERVAL_S = 0.01
+# How long background requests are passed on before a step, at least once.
+# A service with many timers always has another one.
+_BACKGROUND_S = 0.05
 
 
 class Driver:
@@ -44,6 +48,12 @@ class Driver:
         self.job_polls: set[tuple[object, ...]] = set()
         # When a function was last seen in `time.sleep`.
         self._slept_s = 0.0
+        # When the threads came to rest after the latest step.
+        self._rested_s = time.monotonic()
+        # {a function that was silent at the last report: its place}
+        self._silent_places: dict[str, Place] = {}
+        # The functions that were taken for blocked, and have not gone on since.
+        self._overtaken: set[str] = set()
         self.is_stopped = False
 
     def start(self, actor: str) -> None:
@@ -150,6 +160,7 @@ class Driver:
                 last_progress_s = time.monotonic()
             else:
                 self._ledger.stalled_actors.update(silent_actors)
+                self._overtaken |= silent_functions
                 for actor in silent_functions:
                     self._trace.warn(
                         f"{actor} waited for something that Crosswind cannot see, such as a timer or a lock within"
@@ -163,18 +174,57 @@ class Driver:
             self._slept_s = time.monotonic()
         if time.monotonic() - self._slept_s < PATIENCE_S and not self._ledger.deliveries():
             return BUSY_S
-        if silent_functions:
-            return PATIENCE_S + 2 * self._stage.pause_s
-        return PATIENCE_S
+        return PATIENCE_S + max(map(self._allowed_pause_s, silent_functions), default=0.0)
+
+    def _allowed_pause_s(self, function: str) -> float:
+        """Return how long a function may pause by itself where it is now."""
+        stage = self._stage
+        known_s = stage.pauses.allowance_s(place_of(function, self._ledger.taken), stage.pause_s)
+        if self._ledger.may_be_blocked(function):
+            return known_s
+        # Nobody can be in its way, so it is worth waiting longer. The pause is then known for the orders to come.
+        return max(known_s, 2 * stage.pause_s)
+
+    def _learn_pauses(self, silence_s: float) -> None:
+        """Note the pause of each function that has gone on. silence_s: for how long no actor had been released"""
+        ledger = self._ledger
+        pauses = self._stage.pauses
+        free_functions = ledger.free_functions()
+        for function, place in self._silent_places.items():
+            if function in free_functions:
+                continue
+            allowed_s = pauses.allowance_s(place, 0.0)
+            pauses.note(place, silence_s)
+            # A blocked function goes on as soon as another actor has moved, apart from a pause that it always has.
+            is_new_pause = allowed_s + PATIENCE_S < silence_s <= pauses.allowance_s(place, 0.0)
+            if function in self._overtaken and is_new_pause:
+                self._trace.was_hasty = True
+            self._overtaken.discard(function)
+        self._silent_places = {function: place_of(function, ledger.taken) for function in free_functions}
 
     def advance(self, numbers: Sequence[int] = (), *, keep_reply: bool = False, wait_s: float = 0.0) -> None:
         """Release the requests with these numbers, and wait until no thread runs.
 
         keep_reply: hold their replies back. wait_s: how long to wait for something new to happen
         """
+        # Only a call that waits can end a pause. The time in which threads run is no part of it.
+        is_waiting = bool(wait_s) and not numbers
+        silence_s = time.monotonic() - self._rested_s if is_waiting else 0.0
+        self._await_rest(numbers, keep_reply, wait_s)
+        self._learn_pauses(silence_s)
+        if not is_waiting:
+            self._rested_s = time.monotonic()
+
+    def _background_s(self) -> float:
+        """Return how long to pass background requests on. An actor may wait for the lock of their transaction."""
+        waits_in_server = any(request.state == "waits" for request in self._ledger.open_requests.values())
+        return 2 * PATIENCE_S if waits_in_server else _BACKGROUND_S
+
+    def _await_rest(self, numbers: Sequence[int], keep_reply: bool, wait_s: float) -> None:
         began_s = time.monotonic()
         # If the caller asks to wait, a request that arrives now has followed a pause of its actor.
         slept = bool(wait_s)
+        has_passed_some = False
         while not self.is_stopped:
             report = self._stage.advance(list(numbers), keep_reply, wait_s)
             background = [step for step in report["steps"] if self._passing.is_background(step)]
@@ -193,13 +243,14 @@ class Driver:
             self._trace.is_lifted |= report["lifted"]
             if self._trace.hit_at is None and not report["armed"]:
                 self._trace.hit_at = len(self._trace.choices)
-            if report["quiet"] and not numbers:
+            waited_s = time.monotonic() - began_s
+            # Background requests that are still held are reported again by the next call, and released then.
+            if report["quiet"] and (not numbers or (has_passed_some and waited_s > self._background_s())):
                 return
+            has_passed_some |= bool(numbers)
 
             # A thread is still running. Allow it more time if a request or a reply is still expected.
-            is_awaited = self._ledger.silent_actors() or any(
-                request.state == "sent" for request in self._ledger.open_requests.values()
-            )
-            if time.monotonic() - began_s > (BUSY_S if is_awaited else RESTLESS_S):
+            is_awaited = self._ledger.silent_actors() or self._ledger.is_awaiting_reply()
+            if waited_s > (BUSY_S if is_awaited else RESTLESS_S):
                 self._trace.warn("a thread did not come to rest, so the owners of steps are a guess")
                 return

@@ -5,6 +5,7 @@ from __future__ import annotations
 from concurrent.futures import Future
 
 from crosswind.clusters.proxies.gate import RequestReport
+from crosswind.clusters.proxies.lock_waits import PROTOCOLS
 from crosswind.clusters.proxies.pushes import PushReport
 from crosswind.harness.scripted.polling import (
     Request,
@@ -100,6 +101,9 @@ class Ledger:
             if self._is_free(actor) and actor not in self.stalled_actors
         ]
 
+    def free_functions(self) -> list[str]:
+        return [function for function in self.started if self._is_free(function)]
+
     def _is_free(self, actor: str) -> bool:
         """Tell whether an actor runs freely: it has not ended, has no held step, and does not wait in a server."""
         if actor in self.started and self.started[actor].done():
@@ -109,6 +113,22 @@ class Ledger:
             request.state in ("sent", "done")
             for request in self.open_requests.values()
             if request.actor == actor
+        )
+
+    def may_be_blocked(self, actor: str) -> bool:
+        """Tell whether another actor has begun its work and is stopped, so that it may hold what this one needs."""
+        begun_actors = {request.actor for request in self.taken} - {actor}
+        return any(
+            request.actor in begun_actors and request.state not in ("sent", "done")
+            for request in self.open_requests.values()
+        )
+
+    def is_awaiting_reply(self) -> bool:
+        """Tell whether a request is under way. A call does not count while the service's next request is held."""
+        return any(
+            request.state == "sent"
+            and (request.facts["protocol"] in PROTOCOLS or not self.next_request(request.actor))
+            for request in self.open_requests.values()
         )
 
     def has_ended(self) -> bool:
@@ -198,9 +218,11 @@ class Ledger:
             for request in self.open_requests.values()
             if request.state == "sent" and request.facts["target"] == source
         ]
-        if callers or source in self._stage.workers:
+        if source in self._stage.workers or self.last_moved in callers or any(map(self._is_free, callers)):
             return callers
-        # A function may have called the role past the proxies, or may still read its reply.
+        # The node's callers, if it has any, are held and have not moved, so the request is none of theirs. If they got
+        # it, the function that really waits for it would seem blocked. That function may have called the role past the
+        # proxies, or may still read its reply, as when a framework saves the session before the last byte.
         if self.last_moved in self.started and self._is_free(self.last_moved):
             return [self.last_moved]
         return []

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from crosswind.clusters.proxies.gate import AdvanceReport
+from crosswind.harness.scripted.schedule.pauses import Pauses
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,7 +19,8 @@ class Stage:
     roles: {node: role}
     alike: for each function, the position of the first identical function
     workers: the nodes without a port
-    pause_s: how long a function, or a service that it calls, is known to pause between two requests
+    pause_s: how long a function, or a service that it calls, may pause between two requests
+    pauses: where functions have paused in earlier orders. The schedule adds to these
     background: (role, statement) for what services send by themselves. These pass at once, and are no steps
     """
 
@@ -32,3 +34,4 @@ class Stage:
     pause_s: float = 0.0
     background: Collection[tuple[str, str]] = ()
     steer: Callable[[str, str], None] = lambda *_: None
+    pauses: Pauses = field(default_factory=Pauses)

@@ -99,6 +99,7 @@ class Trace:
     idle: (node, request label) for the polls of workers that have no job
     passed: (role, label) of the background statements that were not held
     missed_timer: whether the order has waited for a timer in vain
+    was_hasty: whether a function that seemed blocked was only slow. The next run waits for it
     chores: what the workers that had a request ready have sent by themselves before
     """
 
@@ -117,6 +118,7 @@ class Trace:
     sleepers: list[Sleeper] = field(default_factory=list)
     missed_timer: bool = False
     chores: list[RequestReport] = field(default_factory=list)
+    was_hasty: bool = False
 
     def warn(self, sentence: str) -> None:
         self.doubts[sentence] = None
