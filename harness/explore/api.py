@@ -253,7 +253,7 @@ def explore(
         closing(runner),
     ):
         search_within(limits, partial(search, result, progress, selection), result, runner.close)
-        find_lines(runner, run, result)
+        find_lines(runner, run, result, limits.left_for_lines_s)
     return _announce(result, hide(summary(result)))
 
 

@@ -84,8 +84,8 @@ def search_races(
         TrialSearch(sources, options.seed, progress).run()
 
 
-def find_lines(runner: Runner, scenario: Scenario, result: Exploration) -> None:
-    """Find the lines of code of the first few failures. Each of them needs a cluster of its own."""
+def find_lines(runner: Runner, scenario: Scenario, result: Exploration, left_s: float) -> None:
+    """Find the lines of code of the first few failures, within `left_s`. Each of them needs a cluster of its own."""
     if result.on_disk:
         return
 
@@ -107,6 +107,7 @@ def find_lines(runner: Runner, scenario: Scenario, result: Exploration) -> None:
         lambda _: trial_runner,
         of_test=True,
         within_s=_LINES_WITHIN_S,
+        left_s=left_s,
     )
 
 

@@ -192,7 +192,10 @@ def _end(shared: Shared, sources: Sequence[CaseSource], folder: Path | None) -> 
         note_strangers(rig, result, _REMEDY)
         shared.progress.case = "after the search"
         shared.progress.show("looking for the lines of the findings")
-        locate(trials, rig.running, lambda it: runners[it.case], folder=folder, of_test=not folder)
+        left_s = shared.progress.limits.left_for_lines_s
+        locate(
+            trials, rig.running, lambda it: runners[it.case], folder=folder, of_test=not folder, left_s=left_s
+        )
     finally:
         rig.cluster.end()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -37,6 +38,7 @@ def locate(
     folder: Path | None = None,
     of_test: bool = False,
     within_s: float = WITHIN_S,
+    left_s: float = math.inf,
 ) -> None:
     """Repeat each failed trial to find the lines of code that sent its statements, and store them in its `excerpt`.
 
@@ -46,12 +48,13 @@ def locate(
     runner_of: returns the runner that can repeat a trial
     folder:    the user's project
     of_test:   whether the client is the user's code, in this process
+    left_s:    what is left of the time limit. A repetition is interrupted when that is over
     """
     trials = [trial for trial in trials if excerpt_of(trial)]
     if not trials:
         return
     places = Places(folder or Path.cwd())
-    until_s = time.monotonic() + within_s
+    until_s = time.monotonic() + min(within_s, left_s)
     hooks = _Hooks({message.source for trial in trials for message in trial.messages}, of_test=of_test)
 
     def with_stacks(trial: Trial) -> list[Statement]:
@@ -69,10 +72,15 @@ def locate(
             return _unknown(trial, "the trial could not be repeated")
         return _unknown(trial, "the trial went another way when it was repeated")
 
-    with suppress(Stopped), Limits(fail_fast=False, time_limit_s=within_s, grace_s=_GRACE_S).interrupting():
-        for trial in trials:
-            trial.excerpt = with_stacks(trial)
-    timeout_reason = f"the trial could not be repeated within {within_s:g} s"
+    interrupt_after_s = min(within_s + _GRACE_S, left_s)
+    if interrupt_after_s > 0:
+        with suppress(Stopped), Limits(fail_fast=False, time_limit_s=interrupt_after_s).interrupting():
+            for trial in trials:
+                trial.excerpt = with_stacks(trial)
+    if left_s < within_s:
+        timeout_reason = "the time limit left no time to repeat the trial"
+    else:
+        timeout_reason = f"the trial could not be repeated within {within_s:g} s"
     # The lines are chosen only now, since only all stacks together show which functions merely pass statements on.
     # A trial that still has no excerpt was not reached in time.
     for trial in trials:

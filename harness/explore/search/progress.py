@@ -113,6 +113,9 @@ class Progress:
 
     def close(self) -> None:
         self._closed.set()
+        if sentence := self.limits.spent(self._result):
+            with contextlib.suppress(OSError, ValueError):  # the search reports a closed pipe
+                self.say(sentence)
         self._line.clear()
         self._show_on_terminal("")
         if self._terminal is not None:

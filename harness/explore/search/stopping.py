@@ -22,6 +22,12 @@ _REFUTED_S = 30.0
 WHOLE_ROUND_S = 60.0
 # With a larger share, a short time limit would go to the watches after a few trials, and leave the others untried.
 _MAX_RESERVE_SHARE = 0.5
+# How much of the time limit the search for lines of code may take from the trials. A line helps to mend a known
+# defect, while more trials may find another.
+_MAX_LINES_SHARE = 0.2
+# How long that search may go on after the time limit. As much again is left to end the cluster and write the report.
+_OVERTIME_SHARE = 0.05
+_MIN_OVERTIME_S = 3.0
 
 
 class Stopped(KeyboardInterrupt):
@@ -96,6 +102,8 @@ class SampleBudget:
 class Limits:
     """The conditions that stop a search early. The time limit starts when this object is created.
 
+    Once there is a failure, the trials end earlier, so that the search for its lines of code fits into the limit.
+
     grace_s: how long after the time limit the work under way is interrupted
     """
 
@@ -103,13 +111,22 @@ class Limits:
         self.grace_s = grace_s
         self._fail_fast = fail_fast
         self._time_limit_s = time_limit_s
-        self._until_s = time.monotonic() + (time_limit_s or math.inf)
+        self._began_s = time.monotonic()
+        self._until_s = self._began_s + (time_limit_s or math.inf)
+        self._kept_for_lines_s = 0.0
         self.last_round = SampleBudget(self._until_s)
 
     @property
     def left_s(self) -> float:
-        """Return the time until the limit. It is infinite if there is no limit."""
-        return self._until_s - time.monotonic()
+        """Return the time that is left for trials. It is infinite if there is no limit."""
+        return self._until_s - self._kept_for_lines_s - time.monotonic()
+
+    @property
+    def left_for_lines_s(self) -> float:
+        """Return the time that is left to search for lines of code, after the trials."""
+        limit_s = self._time_limit_s or math.inf
+        overtime_s = max(_OVERTIME_SHARE * limit_s, _MIN_OVERTIME_S)
+        return self._began_s + limit_s + overtime_s - time.monotonic()
 
     @property
     def max_reserve_s(self) -> float:
@@ -120,8 +137,19 @@ class Limits:
         """Raise Stopped if no more work may begin."""
         if self._fail_fast and result.failures:
             raise Stopped(AT_FAILURE)
-        if time.monotonic() >= self._until_s:
+        if self._time_limit_s:
+            self._kept_for_lines_s = min(_lines_s(result), _MAX_LINES_SHARE * self._time_limit_s)
+        if self.left_s <= 0:
             raise self.time_is_up()
+
+    def spent(self, result: Exploration) -> str | None:
+        """Return a sentence on how much of the time limit went to starting, or None if there is no limit."""
+        if not self._time_limit_s:
+            return None
+        parts = [f"starting took {result.seconds_of.get('starts', 0):.0f} s"]
+        if "recording" in result.seconds_of:
+            parts.append(f"recording {result.seconds_of['recording']:.0f} s")
+        return f"of the time limit of {self._time_limit_s:g} s, {' and '.join(parts)}"
 
     def lift(self) -> None:
         """Interrupt nothing any more, since the search is over."""
@@ -156,6 +184,14 @@ class Limits:
             timer.cancel()
             timer.join()
             signal.signal(signal.SIGUSR1, previous_handler or signal.SIG_DFL)
+
+
+def _lines_s(result: Exploration) -> float:
+    """Estimate how long the search for lines of code takes: one restart, and two runs for each distinct failure."""
+    failures = [trial for trial in result.failures if not trial.is_repeat]
+    if not failures:
+        return 0.0
+    return result.seconds_of.get("starts", 0.0) + 2 * sum(trial.seconds for trial in failures)
 
 
 def note_stop(result: Exploration, reason: str) -> None:

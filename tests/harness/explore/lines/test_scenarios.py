@@ -1,16 +1,20 @@
 """A scenario with assertions gets lines too, also for what the test itself sends."""
 
 import os
+import re
 import socket
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import redis
 
 import crosswind
 from crosswind.clusters.proxies.stacks import hooks
+from crosswind.harness.explore.search import stopping
+from crosswind.reports.exploration.result import Exploration, Outcome, Trial
 
 
 def count(app, key):
@@ -51,3 +55,33 @@ def test_a_race_within_the_test_names_its_lines(tmp_path, monkeypatch):
     assert sorted(found) == sorted(list(lines.items()) * 2)
     assert lines["SET"] in str(failed.value)
     assert "wrote over what the other had changed" in failed.value.result.report.read_text()
+
+
+@pytest.mark.systems
+def test_a_finding_stands_without_lines_if_the_time_limit_leaves_none_for_them(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(stopping.Limits, "left_for_lines_s", -1.0)
+    with pytest.raises(crosswind.ExplorationFailed) as failed:
+        crosswind.explore({"db": crosswind.Redis()}, count, "race", time_limit_s=600)
+    remarks = {statement.remark for statement in failed.value.result.failures[0].excerpt}
+    assert remarks == {"the time limit left no time to repeat the trial"}
+    assert re.search(r"of the time limit of 600 s, starting took \d+ s", capsys.readouterr().out)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "trial_s", "trials_until_s"),
+    [(Outcome.OK, 2, 180), (Outcome.FAIL, 2, 166), (Outcome.FAIL, 60, 144)],
+)
+def test_trials_leave_time_for_the_lines_of_a_failure(monkeypatch, outcome, trial_s, trials_until_s):
+    clock = SimpleNamespace(now_s=0)
+    monkeypatch.setattr(stopping, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    limits = stopping.Limits(False, 180)
+    result = Exploration("system", "scenario", False, "", 1, False, seconds_of={"starts": 10})
+    result.trials.append(Trial(None, outcome, seconds=trial_s))
+
+    clock.now_s = trials_until_s - 1
+    limits.check(result)
+    clock.now_s = trials_until_s
+    with pytest.raises(stopping.Stopped):
+        limits.check(result)
+    assert 180 < clock.now_s + limits.left_for_lines_s < 198
