@@ -31,6 +31,7 @@ POLL_INTERVAL_S = 0.01
 # How long background requests are passed on before a step, at least once.
 # A service with many timers always has another one.
 _BACKGROUND_S = 0.05
+_RESTLESS = "a thread did not come to rest, so the owners of steps are a guess"
 
 
 class Driver:
@@ -249,8 +250,18 @@ class Driver:
                 return
             has_passed_some |= bool(numbers)
 
-            # A thread is still running. Allow it more time if a request or a reply is still expected.
-            is_awaited = self._ledger.silent_actors() or self._ledger.is_awaiting_reply()
-            if waited_s > (BUSY_S if is_awaited else RESTLESS_S):
-                self._trace.warn("a thread did not come to rest, so the owners of steps are a guess")
+            if waited_s > self._restless_s():
+                self._trace.warn(_RESTLESS)
                 return
+
+    def _restless_s(self) -> float:
+        """Return how long a thread may keep running. It gets more time if a request or a reply is still expected."""
+        ledger = self._ledger
+        if ledger.silent_actors() or ledger.is_awaiting_reply():
+            return BUSY_S
+        # Every actor has its next step. A thread that has not come to rest before, such as a compiler of the runtime,
+        # is not awaited again at each step, since the result already has that doubt.
+        if _RESTLESS in self._trace.doubts:
+            return 0.0
+        is_in_a_call = any(request.state == "sent" for request in ledger.open_requests.values())
+        return BUSY_S if is_in_a_call else RESTLESS_S

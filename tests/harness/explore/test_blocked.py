@@ -2,6 +2,7 @@
 
 from collections import deque
 from functools import partial
+from types import SimpleNamespace
 from urllib.request import urlopen
 
 import psycopg
@@ -10,7 +11,7 @@ import redis
 
 import crosswind
 from crosswind import Validity
-from crosswind.harness.scripted.schedule import Pauses, Schedule, Stage, Trace
+from crosswind.harness.scripted.schedule import Pauses, Schedule, Stage, Trace, driver
 from tests.harness.explore.test_orders import Simulated
 from tests.harness.explore.test_races import explored
 
@@ -115,6 +116,26 @@ def test_the_timeout_that_ends_a_deadlock_is_no_pause():
     pauses = Pauses()
     pauses.note((), 10.0)
     assert pauses.allowance_s((), 0) == 0
+
+
+class Restless(Simulated):
+    """A system in which some thread always runs. Each look at it takes half a second."""
+
+    now_s = 0.0
+
+    def advance(self, numbers, keep_reply, wait_s):
+        self.now_s += 0.5
+        return super().advance(numbers, keep_reply, wait_s) | {"quiet": False}
+
+
+def test_a_thread_that_never_rests_is_awaited_once_and_named(monkeypatch):
+    gate = Restless([[(str(key), False) for key in range(20)], [("a", True)]])
+    monkeypatch.setattr(driver, "time", SimpleNamespace(monotonic=lambda: gate.now_s))
+    trace = Trace()
+    Schedule(Stage(gate.advance, gate.start, bool, [0, 1], {}, [], str), deque(), trace).run()
+    assert gate.taken == "A" * 20 + "B"
+    assert gate.now_s < driver.RESTLESS_S + len(gate.taken)
+    assert list(trace.doubts) == ["a thread did not come to rest, so the owners of steps are a guess"]
 
 
 class Ticking(Simulated):
