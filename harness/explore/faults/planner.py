@@ -39,14 +39,15 @@ class ScenarioPlanner:
         result = self._result
         warm_up, *usual_runs = (run.messages for run in survey(runner, result, self._progress))
         runner.regular = set.intersection(*map(calls_in, usual_runs))
-        idle_messages = runner.idle()
+        idle = runner.idle()
         self._timers = {
             name_of(message): True for run in (warm_up, *usual_runs) for message in run if message.routine
         }
-        self._timers |= {name_of(message): message.is_repeat or message.routine for message in idle_messages}
-        self._later = LaterExchanges(warm_up, usual_runs, calls_in(idle_messages), self.assumed)
-        polls = {name_of(message) for message in idle_messages if message.is_repeat}
-        points = selection.plan(usual_runs, runner.immortal(), result.account, warm_up, polls, self.assumed)
+        self._timers |= idle.timers
+        self._later = LaterExchanges(warm_up, usual_runs, idle.calls, self.assumed)
+        points = selection.plan(
+            usual_runs, runner.immortal(), result.account, warm_up, idle.polls, self.assumed
+        )
         return Exchanges(points, usual_runs, self._timers)
 
     def later(self, selection: Selection) -> list[Point]:

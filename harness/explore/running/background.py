@@ -1,10 +1,26 @@
-"""Learns which statements a service sends by itself, as from a timer, and not for a request."""
+"""The traffic profile: says what is background work, which a role does by itself and not for a request.
+
+It has two sources. `Background.watch` reads all exchanges of a cluster, and notes the statements that come while no
+request is in flight. `Background.note_idle` reads those of a time in which the application was left alone.
+
+| question                                     | answer               |
+|----------------------------------------------|----------------------|
+| which statements are no part of an action?   | `Background.beside`  |
+| has a timer been seen?                       | `has_timers`         |
+| what comes while the application is idle?    | `IdleTraffic`        |
+| may a role that polls still find a job?      | `Background.pollers` |
+
+The proxies and the schedule have checks of their own, for what they must decide while a request is held.
+"""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
+from crosswind.harness.explore.faults.points import Name, name_of
+from crosswind.harness.explore.faults.recovery import Call, calls_in
 from crosswind.harness.explore.running.pollers import Pollers
 from crosswind.harness.scripted.at_exchange import Seen
 from crosswind.nemesis.nemesis import CLIENT
@@ -13,14 +29,52 @@ from crosswind.reports.exploration.result import Message
 # The role that sends a statement, and its text without values.
 Statement = tuple[str, str]
 _MIN_RECURRENCE_S = 0.45
+# A poll shows as a repeat at its third occurrence at the latest.
+_OCCURRENCES_OF_A_POLL = 3
 
 
 def statement_of(message: Message) -> Statement:
     return message.source, message.statement
 
 
+@dataclass(frozen=True, slots=True)
+class IdleTraffic:
+    """The messages of a time in which no request was sent. seconds: how long that time was"""
+
+    messages: Sequence[Message]
+    seconds: float
+
+    @property
+    def calls(self) -> set[Call]:
+        return calls_in(self.messages)
+
+    @property
+    def polls(self) -> set[Name]:
+        """Return the names that have repeated without changing anything."""
+        return {name_of(message) for message in self.messages if message.is_repeat}
+
+    @property
+    def timers(self) -> dict[Name, bool]:
+        """Return each name, with whether it does no work, as an idle poll or a health check."""
+        return {name_of(message): message.is_repeat or message.routine for message in self.messages}
+
+    @property
+    def ticks(self) -> list[Message]:
+        """Return the messages of timers. A job that was left is done once, but a timer comes in each half."""
+        middle_s = self.seconds / 2
+        early = {(message.label, message.statement) for message in self.messages if message.time_s < middle_s}
+        late = {(message.label, message.statement) for message in self.messages if message.time_s >= middle_s}
+        recurring = early & late
+        return [message for message in self.messages if (message.label, message.statement) in recurring]
+
+    def is_conclusive(self, name: Name) -> bool:
+        """Tell whether the time was long enough to show if a name is a poll."""
+        occurrences = sum(name_of(message) == name for message in self.messages)
+        return occurrences >= _OCCURRENCES_OF_A_POLL or name in self.polls
+
+
 class Background:
-    """Watches all exchanges of a cluster, also those between two runs.
+    """The traffic profile of one cluster. It watches all exchanges, also those between two runs.
 
     began_s: the time from which the exchanges count theirs
     ticking: the statements that were seen to write again and again while the application was left alone
@@ -58,6 +112,12 @@ class Background:
                 if self._has_replied and record.time_s > first_s + _MIN_RECURRENCE_S:
                     self._recurring.add(statement)
 
+    def note_idle(self, messages: Sequence[Message], seconds: float) -> IdleTraffic:
+        """Learn from a time in which the application was left alone. messages: their times count from its beginning"""
+        idle = IdleTraffic(tuple(messages), seconds)
+        self.ticking |= _writing_statements([tick for tick in idle.ticks if not tick.routine])
+        return idle
+
     @property
     def has_timers(self) -> bool:
         """Tell whether a statement has come again, a while later, with no request in between."""
@@ -72,7 +132,8 @@ class Background:
 
         A background statement is one that has come while no request was in flight. But an action may send the same text
         as a timer. So a statement is left out if it belongs to an action: it has changed something in every run of that
-        action, or occurs equally often in every run.
+        action, or occurs equally often in every run. A timer's statement never belongs to an action that got its reply
+        without it.
 
         actions: the runs of each action, without faults
         """
@@ -92,13 +153,23 @@ class Background:
             key = route, frozenset(equally_frequent - self._recurring)
             self._uneven[key] |= self._recurring - equally_frequent
 
-            action_statements |= equally_frequent - self._uneven[key]
-            action_statements |= set.intersection(*map(_writing_statements, runs)) - self.ticking
+            own_statements = equally_frequent - self._uneven[key]
+            own_statements |= set.intersection(*map(_writing_statements, runs)) - self.ticking
+            # A run lasts until its work has ended, so a timer that handles that work comes in each. But it fires at its
+            # own times. As a step, it would shift the order in which it happens to fire, which then does not repeat.
+            always_before_reply = set.intersection(*map(_statements_before_reply, runs))
+            action_statements |= own_statements - (self._recurring - always_before_reply)
         return self._unprompted - action_statements
 
 
 def _statement_counts(run: Sequence[Message]) -> Counter[Statement]:
     return Counter(statement_of(message) for message in run if _is_work(message))
+
+
+def _statements_before_reply(run: Sequence[Message]) -> set[Statement]:
+    """Return the statements up to the client's last message, or all if no message of the client was seen."""
+    last = max((index for index, message in enumerate(run) if message.source == CLIENT), default=len(run))
+    return set(map(statement_of, run[: last + 1]))
 
 
 def _writing_statements(run: Sequence[Message]) -> set[Statement]:

@@ -13,6 +13,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.faults.points import Name, name_of
 from crosswind.harness.explore.faults.recovery import Call, calls_in
 from crosswind.harness.explore.running.attempt import Attempt, Plan
+from crosswind.harness.explore.running.background import IdleTraffic
 from crosswind.harness.explore.running.client_errors import reached_client
 from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.explore.running.evidence import FAILURES, describe
@@ -154,30 +155,25 @@ class Runner:
         self.recover_s = max(self.recover_s, round(sum(run.seconds for run in runs), 1))
         return runs
 
-    def idle(self) -> list[Message]:
+    def idle(self) -> IdleTraffic:
         """Return the background messages that arrive while no scenario runs, such as those of timers.
 
         Wait for them only if an earlier run had messages that arrived after the scenario had returned.
         """
-        self.cluster.traffic.read()  # this discards the messages so far
-        messages: list[Message] = []
-
-        def is_classified(name: Name) -> bool:
-            """Tell whether it is clear if a name is a poll: it has repeated, or has come three times without that."""
-            occurrences = [message for message in messages if name_of(message) == name]
-            return len(occurrences) >= 3 or any(message.is_repeat for message in occurrences)
-
-        until_s = time.monotonic() + self.patience_s
-        while time.monotonic() < until_s and not all(map(is_classified, self._late_names)):
+        traffic = self.cluster.traffic
+        traffic.read()  # this discards the messages so far
+        began_s = time.monotonic()
+        idle = IdleTraffic([], 0.0)
+        while idle.seconds < self.patience_s and not all(map(idle.is_conclusive, self._late_names)):
             time.sleep(CALM_S)
-            messages += self.cluster.traffic.read()
+            idle = IdleTraffic([*idle.messages, *traffic.read()], time.monotonic() - began_s)
 
         # Polls come at any time, so they are no late work of a run, and later runs need not wait for them.
-        self._idle_polls = {name_of(message) for message in messages if message.is_repeat}
+        self._idle_polls = idle.polls
         self._late_names -= self._idle_polls
         if self._all_late_names:
             self._all_late_names = self._all_late_names - self._idle_polls
-        return messages
+        return idle
 
     def _watch(self, *, for_late: bool = True) -> Trial:
         """Run the scenario without a fault. Raises FailsWithoutFault.

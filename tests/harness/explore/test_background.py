@@ -48,6 +48,35 @@ def test_a_timer_stays_background_when_later_runs_have_it_equally_often():
     assert not background.beside([[other_form, other_form]])
 
 
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_a_timer_s_write_belongs_to_an_action_only_if_it_comes_before_each_reply(is_awaited):
+    def seen(source, side, text="", time_s=0):
+        return Seen(0, time_s, source, "db", side, text, 1, "", False, None, statement=text)
+
+    background = Background()
+    background.watch(
+        [seen("client", "reply"), *(seen("api", "request", "announce", at) for at in (1, 2))], {}
+    )
+    reply = Message(0, "client", "api", "reply", "POST /flags -> 201", 0, "http", False, None)
+    during = [*run("insert", "announce"), reply]
+    after = [*run("insert"), reply, *run("announce")]
+    runs = [during, during if is_awaited else after]
+    assert background.beside([runs]) == (set() if is_awaited else {("api", "announce")})
+
+
+def test_an_idle_time_tells_timers_from_a_job_that_was_left_and_polls_from_writes():
+    def at(time_s, *statements):
+        return [replace(it, time_s=time_s, is_repeat=time_s > 1 and it.harmless) for it in run(*statements)]
+
+    background = Background()
+    idle = background.note_idle(at(0.2, "left job", "beat", "read jobs") + at(1.8, "beat", "read jobs"), 2)
+    assert {tick.label for tick in idle.ticks} == {"beat", "read jobs"}
+    assert background.ticking == {("api", "beat")}
+    assert idle.polls == {("api", "db", "reply", "read jobs")}
+    assert idle.is_conclusive(("api", "db", "reply", "read jobs"))
+    assert not idle.is_conclusive(("api", "db", "reply", "beat"))
+
+
 class WithExtra(Simulated):
     """Beside the first request of A, the gate holds one more."""
 
