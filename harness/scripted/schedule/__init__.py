@@ -24,17 +24,20 @@ asleep. At that point, each actor has its next step ready, has ended, or is wait
 whose. `trace.py` has the record of a run, to which `remarks.py` adds what could not be tried.
 """
 
-from crosswind.harness.scripted.schedule.choosing import MOST_POLLS, POLLING_S, Schedule
-from crosswind.harness.scripted.schedule.driver import PATIENCE_S, TIMER_S
+from crosswind.harness.scripted.schedule.choosing import MOST_POLLS, MOST_STEPS, POLLING_S, Schedule
+from crosswind.harness.scripted.schedule.driver import BUSY_S, PATIENCE_S, RESTLESS_S, TIMER_S
 from crosswind.harness.scripted.schedule.pauses import Pauses
 from crosswind.harness.scripted.schedule.stage import Stage
 from crosswind.harness.scripted.schedule.trace import NAMES, Choice, Sleeper, Trace
 
 __all__ = [
+    "BUSY_S",
     "MOST_POLLS",
+    "MOST_STEPS",
     "NAMES",
     "PATIENCE_S",
     "POLLING_S",
+    "RESTLESS_S",
     "TIMER_S",
     "Choice",
     "Pauses",
