@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.truth import interpreter
+from tests.truth import interpreter, judged
 from tests.truth.compare import compare_seed, compare_seeds, shared_servers, summary
 from tests.truth.programs import Program
 
@@ -48,6 +48,23 @@ def test_a_generated_program(servers, seed):
 def test_a_generated_program_with_three_jobs(servers, seed):
     comparison = compare_seed(seed, servers, jobs=3)
     assert not comparison.problems, str(comparison)
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [pytest.param(seed, marks=pytest.mark.slow if seed < 4 else pytest.mark.long) for seed in range(24)],
+)
+def test_the_stores_find_what_is_wrong_with_a_generated_program_and_nothing_else(seed):
+    program = judged.generate(seed)
+    wrong = judged.truth(program)
+    found, result = judged.judged(program)
+    assert judged.agree(wrong, found), f"{program}\nwrong: {wrong}, found: {found}"
+    assert not result.unconfirmed
+
+
+def test_the_judged_programs_have_each_defect_and_sound_twins():
+    truths = {(seed % 2, *judged.truth(judged.generate(seed))) for seed in range(24)}
+    assert truths == {(0,), (0, "state"), (0, "replies"), (1,), (1, "acknowledged")}
 
 
 @pytest.mark.long

@@ -27,7 +27,6 @@ from crosswind.harness.explore.appfile.replay import READS
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, Rules
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.pairs import Repeats, named, probe, shape_of
-from crosswind.harness.explore.judgement.recovery import Step
 from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import Fact, Masks, View
 from crosswind.harness.explore.state.noise import without
@@ -232,12 +231,12 @@ class Chooser:
         # restart has failed to help.
         tables_missing_updates = {fact.table for fact in missing_work if fact.key} - self._lost_tables
         if tables_missing_updates and not bench.restarted:
-            bench.recovery.take(case, Step.RESTART)
+            bench.restart()
             missing_work = _expect_work(example, bench)
             self._lost_tables |= {fact.table for fact in missing_work}
             if tables_missing_updates - self._lost_tables:
                 # The restart has helped, so this request needs a restart before each of its runs.
-                bench.recovery.forgetful.add(example.action.name)
+                bench.always_restart(example.action)
 
         for table in sorted({fact.table for fact in missing_work}):
             reason = "it was recorded, but a replay lacks it; if the service remembers it, name that role in `restart`"
@@ -433,12 +432,15 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
     run = probe(bench, example.action, example.recorded.before)
     recorded = example.recorded
     if run.reply.answer is Answer.NONE:
-        raise LeftOut(f"it cannot be replayed: it got no answer within timeout_s={bench.rules.timeout_s:g}")
+        symptom = f"got no answer within timeout_s={bench.rules.timeout_s:g}"
+        raise LeftOut(f"it cannot be replayed: it {symptom}", symptom=symptom)
     if run.reply.status != recorded.status:
-        raise LeftOut(f"it cannot be replayed: it {answered(run.reply)} in place of {recorded.status}")
+        symptom = answered(run.reply)
+        raise LeftOut(f"it cannot be replayed: it {symptom} in place of {recorded.status}", symptom=symptom)
     changed_tables = {change.table for change in run.changes}
     if changed_tables.isdisjoint(fact.table for fact in example.facts or recorded.changes):
-        raise LeftOut("it cannot be replayed: it no longer changes the stores")
+        symptom = "no longer changes the stores"
+        raise LeftOut(f"it cannot be replayed: it {symptom}", symptom=symptom)
 
     # Changes that occur without any request (noise), renewed timestamps and ignored files do not count as missing.
     facts = without(View(example.facts), bench.noise)

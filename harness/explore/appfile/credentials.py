@@ -21,7 +21,7 @@ from crosswind.harness.explore.appfile.recorder import Recorded, Recording, sett
 from crosswind.harness.explore.appfile.replay import BROKEN, READS, Request, replay
 from crosswind.harness.explore.appfile.tokens import COOKIE, tokens_of
 from crosswind.harness.explore.judgement.actions import Reply
-from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.executor.executor import LoginSite
 from crosswind.harness.explore.state import Snapshot
 from crosswind.harness.scripted import App
 from crosswind.reports.secrets import is_secret_field
@@ -69,7 +69,9 @@ class Keyring:
         self._has_expired = True
         self._logins.clear()
 
-    def refresh(self, requests: Sequence[Recorded], bench: Bench, start: Snapshot | None) -> Snapshot | None:
+    def refresh(
+        self, requests: Sequence[Recorded], site: LoginSite, start: Snapshot | None
+    ) -> Snapshot | None:
         """Renew the credentials of these requests if needed, and return the state from which they must then run.
 
         Nothing is renewed until credentials have expired once. After that, a login is repeated when half of the known
@@ -84,10 +86,10 @@ class Keyring:
         # A login that stores a session is valid only in the state in which it was made. A login that stores nothing,
         # such as one that returns a signed token, is valid in all states.
         key_for_all_states = frozenset(credentials)
-        key_for_start = key_for_all_states, id(start)
+        key_for_start = key_for_all_states, start
         login = self._logins.get(key_for_start) or self._logins.get(key_for_all_states)
         if not login or time.monotonic() > login.at_s + self._lifetime_s / 2:
-            login = self._log_in(credentials, bench, start)
+            login = self._log_in(credentials, site, start)
             self._logins.pop(key_for_start, None)
             self._logins[key_for_start if login.end else key_for_all_states] = login
         self._current = login
@@ -126,9 +128,9 @@ class Keyring:
                     sources.setdefault(value, (supplier, location))
         return set(sources.values())
 
-    def _log_in(self, supplied: set[tuple[Recorded, str]], bench: Bench, start: Snapshot | None) -> _Login:
+    def _log_in(self, supplied: set[tuple[Recorded, str]], site: LoginSite, start: Snapshot | None) -> _Login:
         """Replay the suppliers of these credentials in their recorded order, and collect the new values."""
-        bench.stores.reset(start)
+        site.stores.reset(start)
         new_by_old = dict[str, str]()
         new_by_source = dict[tuple[Recorded, str], str]()
         started_s = time.monotonic()
@@ -144,15 +146,15 @@ class Keyring:
                     if (supplier, location) in new_by_source
                 }
             else:
-                tokens = self._fetch_tokens(_with_credentials(new_by_old, recorded.request), bench.app)
+                tokens = self._fetch_tokens(_with_credentials(new_by_old, recorded.request), site.app)
             for location in tokens.keys() & locations:
                 new_by_old[recorded.tokens[location]] = tokens[location]
                 new_by_source[recorded, location] = tokens[location]
 
         # If the login has changed the stores, wait for its late writes too, and keep the state with the new session.
-        quiet_s = bench.pause_s if bench.stores.read() else 0
-        has_stored = settled(bench.stores, start or bench.stores.start, quiet_s)
-        return _Login(new_by_old, started_s, start, bench.stores.snapshot() if has_stored else None)
+        quiet_s = site.pause_s if site.stores.read() else 0
+        has_stored = settled(site.stores, start or site.stores.start, quiet_s)
+        return _Login(new_by_old, started_s, start, site.stores.snapshot() if has_stored else None)
 
     def _only_passes_on(self, recorded: Recorded, locations: Sequence[str]) -> bool:
         """Tell whether a request does ordinary work, which must not be repeated, and only sets cookies again."""
@@ -188,8 +190,8 @@ class CaseCredentials:
         self.keyring.expire()
         return True
 
-    def refresh(self, bench: Bench, start: Snapshot | None) -> Snapshot | None:
-        return self.keyring.refresh(self.requests, bench, start)
+    def refresh(self, site: LoginSite, start: Snapshot | None) -> Snapshot | None:
+        return self.keyring.refresh(self.requests, site, start)
 
 
 def _text(request: Request) -> str:

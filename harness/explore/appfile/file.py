@@ -16,6 +16,7 @@ from crosswind.clusters.user.layout import RESERVED
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.dump_files import database_of
 from crosswind.harness.explore.judgement.actions import Rules
+from crosswind.harness.explore.judgement.settings import check_rules
 from crosswind.reports.toml_file import parse_toml
 
 STORES = ("postgres", "mysql", "redis", "mongodb", "s3", "rabbitmq", "smtp", "stub")
@@ -412,21 +413,14 @@ def _rules(path: Path, table: Mapping[str, Any]) -> Rules:
     options: dict[str, Any] = {
         key: _as_list(table.get(key, [])) for key in ("ignore", "cache", "restart", "known")
     }
-    for key in ("ignore", "cache"):
-        for pattern in options[key]:
-            try:
-                re.compile(pattern)
-            except (re.error, OverflowError) as error:
-                _, expected = KEYS[key]
-                raise PlanError(
-                    f"{key}: {pattern!r:.60} has an error ({error}); expected {expected}"
-                ) from None
     options |= {
         key: table[key] for key in ("quiet_s", "within_s", "timeout_s", "late_watch_s") if key in table
     }
     if "baseline" in table:
         options["baseline"] = path.parent / table["baseline"]
-    return Rules(**options)
+    rules = Rules(**options)
+    check_rules(rules)
+    return rules
 
 
 def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:

@@ -60,8 +60,8 @@ class Credentials(Protocol):
     def expire(self) -> bool:
         """Take the credentials for expired. Return False if new ones cannot help."""
 
-    def refresh(self, bench: Any, start: Any) -> Any:
-        """Log in again on a `Bench` if that is due, and return the snapshot `start` with the new session."""
+    def refresh(self, site: Any, start: Any) -> Any:
+        """Log in again at a `LoginSite` if that is due, and return the snapshot `start` with the new session."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,19 +97,39 @@ class Case:
         return f"{self.name}, {self.variant}" if self.variant else self.name
 
 
-class NotJudged(Exception):
-    """A case cannot be judged. The message says why. symptom: what a recovery may cure"""
+class CaseProblem(Exception):
+    """A case gets no trials, or no more. The message says why.
 
-    def __init__(self, message: str, validity: Validity = Validity.UNKNOWN, symptom: str = "") -> None:
+    symptom:   how its run has failed, such as "answered 401", if a recovery may cure that
+    incurable: the symptom, if all recoveries have been tried in vain
+    """
+
+    def __init__(self, message: str, symptom: str = "", incurable: str = "") -> None:
         super().__init__(message)
-        self.validity, self.symptom = validity, symptom
+        self.symptom = symptom
+        self.incurable = incurable
 
 
-class LeftOut(Exception):
-    """A case gets no trials. The message says why, and `effect` says what that means for the verdict."""
+class NotJudged(CaseProblem):
+    """A case cannot be judged."""
 
-    def __init__(self, reason: str, effect: Effect = Effect.INCOMPLETE) -> None:
-        super().__init__(reason)
+    def __init__(
+        self, message: str, validity: Validity = Validity.UNKNOWN, symptom: str = "", *, incurable: str = ""
+    ) -> None:
+        super().__init__(message, symptom, incurable)
+        self.validity = validity
+
+
+class LeftOut(CaseProblem):
+    """A case has no start from which it works. `effect` says what that means for the verdict.
+
+    Without a symptom of its own, the reason stands for it, so that cases with the same reason share their cures.
+    """
+
+    def __init__(
+        self, reason: str, effect: Effect = Effect.INCOMPLETE, *, symptom: str = "", incurable: str = ""
+    ) -> None:
+        super().__init__(reason, symptom or reason, incurable)
         self.effect = effect
 
 

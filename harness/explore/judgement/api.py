@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import re
 import statistics
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,8 +19,9 @@ from crosswind.harness.explore.faults.points import ALL, Selection, fault_names
 from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.judgement.accepting import close_baseline, open_baseline
 from crosswind.harness.explore.judgement.actions import Case, Rules
+from crosswind.harness.explore.judgement.application import Application
 from crosswind.harness.explore.judgement.late_watch import LateWatch
-from crosswind.harness.explore.judgement.rig import Rig
+from crosswind.harness.explore.judgement.settings import Settings, check_rules
 from crosswind.harness.explore.judgement.side_effects import SideEffects, Watch
 from crosswind.harness.explore.judgement.source import CaseSource, Shared
 from crosswind.harness.explore.lines import locate
@@ -30,7 +29,6 @@ from crosswind.harness.explore.races.scenario import single_trial
 from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.running.survey import note_strangers
 from crosswind.harness.explore.search.arguments import (
-    check_times,
     limits_of,
     links_of,
     local_system,
@@ -126,11 +124,9 @@ def search_cases(
     """
     trial, limits = options.trial, limits_of(options.fail_fast, options.time_limit_s, _GRACE_S)
     described, allowed_links = local_system(system), links_of(options.allow_gaps)
-    _check(rules, described)
+    check_rules(rules, Description.of(described).parts)
     expect_drivers(described)
-    rules = replace(
-        rules, timeout_s=options.timeout_s or rules.timeout_s, quiet_s=rules.quiet_s or options.watch_s
-    )
+    settings = Settings.of(rules, options)
     is_order = trial.startswith(RACE) and bool(single_trial(trial))
     names = [it for it in fault_names(ALL if faults is None else faults) if it != RACE]
     selection = Selection(
@@ -139,7 +135,8 @@ def search_cases(
     decrypted = [" -> ".join(link) for link in links_to_decrypt(options.decrypt, described)]
     hide, network = Secrets(described).hide, network_of(described, options.network)
     learn(described)
-    rig = Rig(partial(start, system, seed=options.seed, network=network, decrypt=decrypted), rules, options)
+    new_app = partial(start, system, seed=options.seed, network=network, decrypt=decrypted)
+    application = Application(new_app, settings, keeps_cluster=callable(cases))
     roles = ", ".join(Description.of(described).parts) or "its services"
     result = Judgement(
         roles, hide(title), False, "", options.seed, bool(options.allow_gaps) and not allowed_links,
@@ -157,11 +154,11 @@ def search_cases(
         closing(Progress(result, limits, lists_trials=False)) as progress,
     ):
         shared = Shared(
-            rig,
+            application,
             result,
             progress,
             selection,
-            Costs(rig.cluster),
+            Costs(application.cluster),
             lambda it: hide(command(it)),
             watch,
             faults is None,
@@ -180,24 +177,34 @@ def search_cases(
 
 def _end(shared: Shared, sources: Sequence[CaseSource], folder: Path | None) -> None:
     """Complete the account, and only then look for the lines of the findings, which must not add to it."""
-    rig, result = shared.rig, shared.result
-    found = [*result.findings, *result.to_review] if result.finished and not rig.rules.accept else []
+    application = shared.application
+    result = shared.result
+    found = (
+        [*result.findings, *result.to_review]
+        if result.finished and not application.settings.rules.accept
+        else []
+    )
     trials = [result.first_trial(it) for it in found if not it.is_known]
     runners = {it.case.title: it.runner for it in sources}
     try:
-        if rig.cluster.is_running:
+        if application.cluster.is_running:
             with suppress(ClusterError):  # the end of the cluster reports that
-                rig.cluster.look_for_strangers(closely=False)
+                application.cluster.look_for_strangers(closely=False)
         shared.note_side_effects("a trial")
-        note_strangers(rig, result, _REMEDY)
+        note_strangers(application, result, _REMEDY)
         shared.progress.case = "after the search"
         shared.progress.show("looking for the lines of the findings")
         left_s = shared.progress.limits.left_for_lines_s
         locate(
-            trials, rig.running, lambda it: runners[it.case], folder=folder, of_test=not folder, left_s=left_s
+            trials,
+            application.running,
+            lambda it: runners[it.case],
+            folder=folder,
+            of_test=not folder,
+            left_s=left_s,
         )
     finally:
-        rig.cluster.end()
+        application.cluster.end()
 
 
 def _job_count(options: Options, described: object, *, is_recorded: bool) -> int:
@@ -212,25 +219,6 @@ def _job_count(options: Options, described: object, *, is_recorded: bool) -> int
     return 1 if why_one or options.trial else count
 
 
-def _check(rules: Rules, described: object) -> None:
-    """Raise PlanError for a rule that makes no sense."""
-    check_times(quiet_s=rules.quiet_s, within_s=rules.within_s, timeout_s=rules.timeout_s)
-    lists = {"ignore": rules.ignore, "cache": rules.cache, "restart": rules.restart, "known": rules.known}
-    for name, texts in lists.items():
-        if not isinstance(texts, (list, tuple)) or not all(isinstance(it, str) for it in texts):
-            raise PlanError(f"{name}={texts!r}: expected a list of strings")
-    for pattern in (*rules.ignore, *rules.cache):
-        try:
-            re.compile(pattern)
-        except re.error as error:
-            raise PlanError(
-                f"{pattern!r} in `ignore` or `cache` is not a valid regular expression: {error}"
-            ) from None
-    roles = Description.of(described).parts
-    for name in (it for it in rules.restart if roles and it not in roles):
-        raise PlanError(f"restart: there is no role {name!r}; there are: {', '.join(roles)}")
-
-
 def _search(
     shared: Shared,
     cases: Sequence[Case] | Recorder,
@@ -238,18 +226,20 @@ def _search(
     job_count: int,
     sources: list[CaseSource],
 ) -> None:
-    rig, result, began_s = shared.rig, shared.result, time.monotonic()
+    application = shared.application
+    result = shared.result
+    began_s = time.monotonic()
     if callable(cases):
-        app, rig.keeps_cluster = rig.running(), True
+        app = application.running()
         shared.progress.doing("recording")
         with timed("recording"):
-            cases = cases(app, rig.bench.stores, result.account)
+            cases = cases(app, application.stores, result.account)
     sources += _sources(shared, [it for it in cases if len(it.actions) in sizes])
     runners = [it.runner for it in sources]
     with Jobs(runners).running(
         1 if all(it.is_race for it in sources) else job_count, result.warnings
     ) as jobs:
-        rig.running()
+        application.running()
         start_s = time.monotonic() - began_s
         late_watch = LateWatch(shared, sources)
         try:
@@ -266,7 +256,7 @@ def _search(
             late_watch.close()
             places = {it.title: place for place, it in enumerate(cases)}
             result.cases.sort(key=lambda it: places[it.name])
-            _note_stores(rig, result)
+            _note_stores(application, result)
     result.finished = True
 
 
@@ -275,7 +265,9 @@ def _sources(shared: Shared, cases: Sequence[Case]) -> list[CaseSource]:
 
     A race belongs to one shard as a whole, since its trials reveal one another. Faults are dealt out singly.
     """
-    account, options, ours = shared.result.account, shared.rig.options, []
+    account = shared.result.account
+    options = shared.application.settings.options
+    ours = []
     for case in sorted(cases, key=lambda it: -len(it.actions)):
         if len(case.actions) > 1 and not options.is_in_shard(case.title):
             account.leave_out(CASES, case.title, IN_ANOTHER_SHARD, Effect.NONE)
@@ -298,14 +290,13 @@ def _note_first_round(result: Judgement, sources: Sequence[CaseSource], start_s:
         result.first_round_s = start_s + sum(begun.get(it, usual_s) for it in sources if it.case.is_likely)
 
 
-def _note_stores(rig: Rig, result: Judgement) -> None:
-    bench = rig.bench
-    if rig.cluster.is_running and rig.has_unverified_trials:
-        try:
-            rig.verify()
-        except StoreError as error:
-            rig.gaps.append(f"the last resets could not be checked: {error}")
-    for gap in [*rig.gaps, *bench.stores.gaps]:
+def _note_stores(application: Application, result: Judgement) -> None:
+    gaps = []
+    try:
+        application.verify()
+    except StoreError as error:
+        gaps.append(f"the last resets could not be checked: {error}")
+    for gap in [*application.gaps, *gaps]:
         result.account.leave_out(BLIND_SPOTS, gap, gap, Effect.UNKNOWN)
-    result.note(*bench.stores.notes)
-    result.note(*bench.recovery.notes)
+    result.note(*application.stores.notes)
+    result.note(*application.model.habits.memory.notes)

@@ -18,10 +18,11 @@ from typing import NamedTuple
 from crosswind.checkers.words import count
 from crosswind.harness.explore.judgement.actions import LeftOut, NotJudged
 from crosswind.harness.explore.judgement.comparison import Comparison
-from crosswind.harness.explore.judgement.late_work import Call, LateWork, calls_of, watch
-from crosswind.harness.explore.judgement.recovery import Step
+from crosswind.harness.explore.judgement.learning.controls import afresh, good_run
+from crosswind.harness.explore.judgement.learning.runs import watch
+from crosswind.harness.explore.judgement.messages import Call, calls_of
+from crosswind.harness.explore.judgement.model.lessons import LateWork, MayHaveTimer
 from crosswind.harness.explore.judgement.source import CaseSource, Shared, WatchedTrial
-from crosswind.harness.explore.judgement.successes import Success
 from crosswind.harness.explore.running.attempt import Attempt, attempt
 from crosswind.harness.explore.running.runner import FailsWithoutFault
 from crosswind.harness.explore.search.confirm import confirm
@@ -56,9 +57,10 @@ class LateWatch:
 
     def __init__(self, shared: Shared, sources: Sequence[CaseSource]) -> None:
         self._shared = shared
-        self._rig = shared.rig
+        self._application = shared.application
+        self._model = shared.application.model
         self._sources = sources
-        self._watch_s = shared.rig.late_watch_s
+        self._watch_s = shared.application.settings.late_watch_s
         self._done: set[WatchedTrial] = set()
         self._with_late_finding: set[WatchedTrial] = set()
         self._alone_count = 0
@@ -95,7 +97,7 @@ class LateWatch:
         likely, shared, keepers = self._grouped(trials)
         alone = {*likely, *keepers} - set(shared)
         # A watch alone needs a restart and a run without faults before its trial.
-        preparation_s = self._rig.cluster.start_s
+        preparation_s = self._application.cluster.start_s
         needed_s = sum(preparation_s + 2 * it.made.trial.seconds + self._watch_s for it in alone)
         if shared:
             needed_s += sum(it.made.trial.seconds for it in shared) + self._watch_s
@@ -109,7 +111,7 @@ class LateWatch:
             return
         self._shared.progress.case = "after the search"
         try:
-            self._rig.renewing(self._watch_all)
+            self._application.renewing(self._watch_all)
         except (NotJudged, LeftOut, StoreError, Crashed, FailsWithoutFault) as error:
             self._problem = str(error).partition("\n")[0] or "a run failed without any fault"
             return
@@ -183,7 +185,7 @@ class LateWatch:
         firsts: dict[object, WatchedTrial] = {}
         for trial in trials:
             reply = trial.made.unusual_reply
-            if reply or any(it.target in self._rig.bench.providers for it in trial.point.faults):
+            if reply or any(it.target in self._model.habits.layout.providers for it in trial.point.faults):
                 # An application cannot tell a lost request from a lost reply, but the same timer harms only after one.
                 course = tuple(
                     (it.target, it.label, bool(it.fault)) for it in trial.made.faulted if not it.routine
@@ -201,15 +203,15 @@ class LateWatch:
         started_s = time.monotonic()
         replayed, work = self._replay(trials)
         if replayed:
-            self._wait(work)
-        if self._rig.routine.subtract_from(work):
+            work += self._wait()
+        if self._model.without_routine(work):
             self._is_explaining = True
             watched_s = time.monotonic() - started_s
             if not self._has_control:
                 self._learn_routine(_SHORT_CONTROL_S)
-            if self._rig.routine.subtract_from(work):
+            if self._model.without_routine(work):
                 self._run_control(watched_s)
-        if work := self._rig.routine.subtract_from(work):
+        if work := self._model.without_routine(work):
             self._saw_late_work = True
             self._find_cause(trials, work)
         elif replayed:
@@ -229,53 +231,53 @@ class LateWatch:
         known_calls = self._known_calls()
         for trial in trials:
             self._shared.progress.doing(f"replaying {trial.name}")
-            app = self._rig.running()
+            app = self._application.running()
             exits = len(app.restarts)
             for _ in range(_REPLAY_TRIES):
                 made = trial.source.runner.replay(trial.point, may_restart=not replayed)
                 if made.leftovers is not None:
                     break
-            if not self._rig.cluster.is_running:
+            if not self._application.cluster.is_running:
                 return [], work
             if len(app.restarts) > exits and not trial.kills:
                 replayed.clear()
             if made.leftovers is None:
                 continue
             replayed.append(trial)
-            work.calls |= calls_of(made.faulted) - known_calls
-            if self._is_new(trial, made):
-                work.changes += trial.source.runner.expected.suspected
+            changes = trial.source.runner.suspected if self._is_new(trial, made) else ()
+            work += LateWork(frozenset(calls_of(made.faulted) - known_calls), tuple(changes))
         return replayed, work
 
     def _known_calls(self) -> set[Call]:
-        calls = calls_of(self._rig.bench.idle)
+        calls = calls_of(self._model.habits.background.idle)
         for trial in self._trials:
             calls |= calls_of(trial.made.faulted)
         return calls
 
-    def _wait(self, work: LateWork) -> None:
-        """Make one watch, and add what it sees to `work`. A call that is safely repeated does not count."""
+    def _wait(self) -> LateWork:
+        """Make one watch, and return what it sees. A call that is safely repeated does not count."""
         self._shared.progress.doing(f"watching for late work for {self._watch_s:g} s")
         self._is_watching = True
-        bench = self._rig.bench
-        successes = bench.recovery.successes.current()
+        habits = self._model.habits
+        pending = list(habits.memory.pending)
         try:
-            seen = watch(bench, self._watch_s)
+            seen = self._application.run(watch(habits, self._watch_s))
         except Crashed:
             with suppress(Crashed):
-                self._rig.cluster.end()
-            work.calls.add(("", "", "the end of a role"))
-            return
+                self._application.cluster.end()
+            return LateWork(frozenset({("", "", "the end of a role")}))
         # A stub records each call as a change, so its calls tell nothing more.
-        work.calls |= {it for it in seen.calls if bench.kinds.get(it[1]) != "stub"}
+        calls = frozenset(call for call in seen.calls if habits.layout.stores.get(call[1]) != "stub")
+        changes = []
         for change in seen.changes:
-            if _is_safe_repeat(change.fact.change, successes):
+            if any(_is_safe_repeat(change.fact.change, request) for request in pending):
                 self._saw_late_work = True
             elif not self._is_ignored(change):
-                work.changes.append(change)
+                changes.append(change)
+        return LateWork(calls, tuple(changes))
 
     def _is_ignored(self, change: Difference) -> bool:
-        comparison = Comparison(self._rig.rules, ())
+        comparison = Comparison(self._model.settings.rules, ())
         return all(comparison.is_ignored(change.table, path) for path in change.columns or [""])
 
     def _run_control(self, seconds: float) -> None:
@@ -289,9 +291,9 @@ class LateWatch:
         self._restart(self._trials[0].source)
         for source in dict.fromkeys(it.source for it in self._trials):
             expected = source.runner.expected
-            expected.controls.good_run(expected.case.actions)
-        work = watch(self._rig.bench, seconds)
-        self._rig.routine.learn(work)
+            self._application.run(good_run(expected, expected.case.actions))
+        work = self._application.run(watch(self._model.habits, seconds))
+        self._application.session.append(work)
         for table in sorted({it.table for it in work.changes if not self._is_ignored(it)}):
             self._shared.result.note(
                 f"late changes of `{table}` that also come without faults are not judged"
@@ -304,7 +306,7 @@ class LateWatch:
         }
         suspects = [it for it in trials if it.point.target in servers]
         # Most faults hit a database, so that one of its calls must fit too.
-        providers = self._rig.bench.providers
+        providers = self._model.habits.layout.providers
         suspects = [it for it in suspects if it.point.target in providers or it.hit_calls & work.calls]
         if not suspects:
             self._watch_together(trials[: len(trials) // 2])
@@ -330,7 +332,7 @@ class LateWatch:
         if self._is_new(trial, made):
             self._is_explaining = True
             self._run_control(self._watch_s)
-            if any(map(self._rig.routine.changes.hides, source.runner.expected.suspected)):
+            if any(map(self._model.routine_changes.hides, source.runner.suspected)):
                 made = self._attempt(trial)
         if self._is_new(trial, made):
             made = confirm(made, lambda: self._attempt(trial), source.runner.fresh, self._shared.result)
@@ -339,7 +341,8 @@ class LateWatch:
             self._with_late_finding.add(trial)
             source.replace_trial(made)
         # Late work that is harmless in its own trial still explains a failure of another one.
-        late_work = self._rig.routine.subtract_from(LateWork(changes=source.runner.late_changes))
+        late_changes = source.runner.last.seen.late_changes if source.runner.last else ()
+        late_work = self._model.without_routine(LateWork(changes=tuple(late_changes)))
         self._saw_late_work |= not all(map(self._is_ignored, late_work.changes))
         self._finish([trial])
         self._alone_count += 1
@@ -354,10 +357,8 @@ class LateWatch:
         return attempt(trial.source.runner, replace(trial.plan, assumption="", repeats=None))
 
     def _restart(self, source: CaseSource) -> None:
-        """End all timers. The first run of fresh programs may have other exchanges, so it is made here."""
-        expected = source.runner.expected
-        self._rig.bench.recovery.take(expected.case, Step.RESTART)
-        expected.controls.good_run(expected.case.actions)
+        """End all timers."""
+        self._application.run(afresh(source.runner.expected))
 
     def _is_new(self, trial: WatchedTrial, made: Attempt) -> bool:
         """Tell whether an attempt has a difference that the trial lacked during the search, or had only to review."""
@@ -381,5 +382,9 @@ class LateWatch:
         self._shared.result.account.leave_out(BLIND_SPOTS, trial.name, reason)
 
 
-def _is_safe_repeat(change: Change, successes: Sequence[Success]) -> bool:
-    return any(it.is_repeated_safely_by(change) for it in successes)
+def _is_safe_repeat(change: Change, request: MayHaveTimer) -> bool:
+    """Tell whether a change is a call that counts once with one of a request's, as with an idempotency key."""
+    state = request.state
+    if change.store != "stub" or request.comparison.match(state, (*state, change)).differences:
+        return False
+    return any(call.table == change.table and call.key == change.key for call in state)

@@ -7,14 +7,14 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import SequenceMatcher
-from functools import lru_cache, partial
+from functools import partial
 
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, Reply, Rules
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.replies import answered
-from crosswind.harness.explore.state import Snapshot, State
+from crosswind.harness.explore.state import Snapshot, State, Stores
 from crosswind.harness.explore.state.noise import Noise
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import TRIAL_VARIABLE
@@ -50,7 +50,7 @@ class Probe:
 
 
 def probe(bench: Bench, action: Action, start: Snapshot | None) -> Probe:
-    run = bench.run([action], start, lambda _: False)
+    run = bench.run([action], start)
     return Probe(run.replies[0], run.state, shape_of(run.state, bench.rules), bench.stores.snapshot())
 
 
@@ -59,8 +59,8 @@ class Repeats:
 
     def __init__(self, action: Action, start: Snapshot | None = None) -> None:
         self._action, self._start = action, start
-        # All races of a command share the search for its limit.
-        self._runs = lru_cache(1)(self._until_limit)
+        # All races of a command share the search for its limit. Its snapshots fit only the stores of one cluster.
+        self._runs_by_stores: dict[Stores, list[Probe]] = {}
 
     def variants(self, race: Case) -> Iterator[Case]:
         """Yield a race of the action from later states."""
@@ -74,7 +74,8 @@ class Repeats:
     def _twice(self, bench: Bench) -> list[Probe]:
         first = probe(bench, self._action, self._start)
         if not first.shape and first.reply.answer is not Answer.SUCCESS:
-            raise LeftOut(f"it cannot be repeated: it {answered(first.reply)}")
+            symptom = answered(first.reply)
+            raise LeftOut(f"it cannot be repeated: it {symptom}", symptom=symptom)
         second = probe(bench, self._action, first.end)
         if not (first.shape and second.shape) or second.reply.answer not in (
             Answer.SUCCESS,
@@ -91,7 +92,8 @@ class Repeats:
             run = probe(bench, self._action, runs[-1].end)
             if run.reply.status != usual.reply.status or not run.shape >= work:
                 if (control := probe(bench, self._action, self._start).reply).status != first.reply.status:
-                    raise LeftOut(f"it cannot be replayed: it {answered(control)}, also after a reset")
+                    symptom = answered(control)
+                    raise LeftOut(f"it cannot be replayed: it {symptom}, also after a reset", symptom=symptom)
                 break
             runs.append(run)
         return runs
@@ -100,7 +102,10 @@ class Repeats:
         return replace(race, start=self._twice(bench)[0].end)
 
     def _at_limit(self, race: Case, bench: Bench) -> Case:
-        if len(runs := self._runs(bench)) == MOST_RUNS:
+        if bench.stores not in self._runs_by_stores:
+            self._runs_by_stores = {bench.stores: self._until_limit(bench)}
+        runs = self._runs_by_stores[bench.stores]
+        if len(runs) == MOST_RUNS:
             raise LeftOut(
                 f"the request still works after {MOST_RUNS} runs, so it has no limit to race for", Effect.NONE
             )

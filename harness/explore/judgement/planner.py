@@ -9,8 +9,9 @@ from crosswind.harness.explore.faults.later import LaterExchanges
 from crosswind.harness.explore.faults.points import ANY, IRREGULAR, Repeat, Selection, name_of
 from crosswind.harness.explore.faults.recovery import calls_in
 from crosswind.harness.explore.faults.source import Exchanges
-from crosswind.harness.explore.judgement.recovery import Step
-from crosswind.harness.explore.judgement.runner import SILENCES, CaseRunner
+from crosswind.harness.explore.judgement.learning.controls import afresh, good_run
+from crosswind.harness.explore.judgement.runner import CaseRunner
+from crosswind.harness.explore.judgement.trials.task import SILENCES
 from crosswind.harness.explore.running.attempt import Attempt
 from crosswind.harness.explore.running.background import statement_of
 from crosswind.harness.explore.running.runner import LATER_RUNS
@@ -45,18 +46,25 @@ class CasePlanner:
     """Lists the exchanges of an action. is_thinned: whether probably redundant faults wait for the last round"""
 
     def __init__(self, runner: CaseRunner, result: Exploration, *, is_thinned: bool) -> None:
-        self._runner, self._result, self._is_thinned = runner, result, is_thinned
+        self._runner = runner
+        self._application = runner.application
+        self._result = result
+        self._is_thinned = is_thinned
         self.assumed: list[Repeat] = []
+
+    @property
+    def _stores(self) -> Collection[str]:
+        return self._application.model.habits.layout.stores
 
     def survey(self, selection: Selection) -> Exchanges:
         runner, result = self._runner, self._result
         runs = [it.messages for it in runner.expected.runs_of(runner.expected.case.actions)]
         usual = self._without_background(runs)[-2:]
-        seen, idle = [it for run in usual for it in run], runner.bench.idle
+        seen, idle = [it for run in usual for it in run], runner.expected.habits.background.idle
         polls = {name_of(it) for it in (*seen, *idle) if it.is_repeat}
         points = selection.plan(usual, runner.cluster.immortal(), result.account, (), polls, self.assumed)
         result.assume(
-            f"a bug needs at most {'one fault' if runner.rig.options.depth == 1 else 'two faults'}",
+            f"a bug needs at most {'one fault' if self._application.settings.options.depth == 1 else 'two faults'}",
             "what an action does without faults is right, and so is doing it twice when it is sent twice",
             "a value that varies without faults, such as a new id, is right",
             "an exchange does not occur without faults if no run without faults had it",
@@ -66,7 +74,7 @@ class CasePlanner:
                 it.store in ("file", "sqlite") for run in runner.expected.alone for it in run.state
             )
             why_not = _thinning(
-                points, seen, idle, runner.bench.kinds, is_thinned=self._is_thinned, has_files=has_files
+                points, seen, idle, self._stores, is_thinned=self._is_thinned, has_files=has_files
             )
             for point in filter(why_not, points):
                 result.account.leave_out(FAULTS, point, why_not(point), Effect.NONE)
@@ -74,7 +82,7 @@ class CasePlanner:
             unprompted = selection.plan(runs[-2:], runner.cluster.immortal(), Account(), (), polls)
             known = {*points, *(it.point for it in self.assumed)}
             self.assumed += [Repeat(it, _UNPROMPTED, IRREGULAR) for it in unprompted if it not in known]
-            self.assumed[:] = [it for it in self.assumed if not _is_own_request(it.point, runner.bench.kinds)]
+            self.assumed[:] = [it for it in self.assumed if not _is_own_request(it.point, self._stores)]
             # A caller that does not give up on a hang does not on a late reply either, so the hangs come first.
             points = sorted((it for it in points if not why_not(it)), key=lambda it: it.fault == "late-reply")
         self._later = LaterExchanges(runs[0], runs[-2:], calls_in(idle), self.assumed)
@@ -104,17 +112,17 @@ class CasePlanner:
         runner, account, points = self._runner, self._result.account, list[Point]()
         for _ in range(LATER_RUNS if self._has_news else 0):
             expected = runner.expected
-            run = expected.controls.good_run(expected.case.actions).messages
+            run = self._application.run(good_run(expected, expected.case.actions)).messages
             background = runner.cluster.traffic.background.beside([[it.messages for it in expected.alone]])
             if self._is_news(own := [it for it in run if statement_of(it) not in background]):
-                own = [it for it in own if not (it.routine or _is_own_request(it, runner.bench.kinds))]
+                own = [it for it in own if not (it.routine or _is_own_request(it, self._stores))]
                 points += self._later.join(own, selection, runner.cluster.immortal(), account)
         self._has_news = False
         return points
 
     def _is_news(self, run: Sequence[Message]) -> bool:
         """Tell whether a run has a name that the plan lacks, apart from the exchange that a fault has hit."""
-        hit, stores = {it.exchange for it in run if it.fault}, self._runner.bench.kinds
+        hit, stores = {it.exchange for it in run if it.fault}, self._stores
         own = (it for it in run if not (it.routine or it.exchange in hit or _is_own_request(it, stores)))
         return any(name_of(it) not in self._names for it in own)
 
@@ -122,16 +130,16 @@ class CasePlanner:
         """Make an attempt on fresh programs, and again if the runner has had to learn more and so made it twice."""
         for _ in range(_FRESH_TRIES):
             expected = self._runner.expected
-            self._runner.bench.recovery.take(expected.case, Step.RESTART)
-            expected.controls.good_run(expected.case.actions)
-            version, made = expected.version, run()
-            if made.trial.finding or expected.version == version:
+            self._application.run(afresh(expected))
+            extent = expected.comparison.extent(), expected.lacks_runs
+            made = run()
+            if made.trial.finding or extent == (expected.comparison.extent(), expected.lacks_runs):
                 break
         return made
 
     def record(self, point: Point, made: Attempt) -> None:
         # Only programs can remember a fault, and the runner may have made this very trial more than once.
-        made.was_hit = bool(self._runner.bench.programs)
+        made.was_hit = bool(self._application.model.habits.layout.programs)
         self._has_news |= not point.later and self._is_news(made.faulted)
         if made.trial.outcome is Outcome.WAITED:
             self._result.account.leave_out(PAIRS if point.then else FAULTS, point, _PATIENT, Effect.NONE)

@@ -14,17 +14,18 @@ from crosswind.harness.explore.faults.points import Selection
 from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.faults.source import FaultSource
 from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged
+from crosswind.harness.explore.judgement.application import Application
+from crosswind.harness.explore.judgement.blind_spots import note_unjudged
 from crosswind.harness.explore.judgement.case_facts import note_case
-from crosswind.harness.explore.judgement.chance import beside_controls
-from crosswind.harness.explore.judgement.late_work import Call, calls_of
-from crosswind.harness.explore.judgement.learning import Expected
+from crosswind.harness.explore.judgement.learning.controls import without_timers
+from crosswind.harness.explore.judgement.messages import Call, calls_of
+from crosswind.harness.explore.judgement.model.lessons import Confirmed
 from crosswind.harness.explore.judgement.planner import CasePlanner
-from crosswind.harness.explore.judgement.repairs import repairable_tables
-from crosswind.harness.explore.judgement.rig import Rig
-from crosswind.harness.explore.judgement.runner import MOST_ATTEMPTS, UNSTEADY, CaseRunner
+from crosswind.harness.explore.judgement.rules.under_fault import repairable_tables
+from crosswind.harness.explore.judgement.runner import CaseRunner
 from crosswind.harness.explore.judgement.side_effects import Watch
 from crosswind.harness.explore.races.source import RaceSource
-from crosswind.harness.explore.running.attempt import Attempt, Plan, attempt
+from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.running.runner import FailsWithoutFault
 from crosswind.harness.explore.running.survey import note_unseen
 from crosswind.harness.explore.search.progress import Progress
@@ -37,7 +38,6 @@ from crosswind.reports.exploration.finding import Rule
 from crosswind.reports.exploration.judgement import CaseResult, Judgement, case_line, found_line
 from crosswind.reports.exploration.result import (
     ASSUMPTIONS,
-    BLIND_SPOTS,
     CASES,
     FAULTS,
     ORDERS,
@@ -58,7 +58,7 @@ _USUAL_TRIALS, _LEARNING_TRIALS = 4, 2
 class Shared:
     """Holds the objects that all cases share. command: returns the shell line that explores one case again"""
 
-    rig: Rig
+    application: Application
     result: Judgement
     progress: Progress
     selection: Selection
@@ -69,7 +69,7 @@ class Shared:
 
     def note_side_effects(self, subject: str) -> None:
         effects = self.watch()
-        self.rig.cluster.strangers |= dict.fromkeys(effects.reached)
+        self.application.cluster.strangers |= dict.fromkeys(effects.reached)
         for line in effects.enter(self.result.account, subject):
             self.progress.say(line)
 
@@ -108,7 +108,12 @@ class CaseSource:
     """
 
     def __init__(self, shared: Shared, case: Case, number: int) -> None:
-        self._shared, self.case, self.runner = shared, case, CaseRunner(shared.rig, case, number)
+        self._shared = shared
+        self._application = shared.application
+        self._model = shared.application.model
+        self._settings = shared.application.settings
+        self.case = case
+        self.runner = CaseRunner(shared.application, case, number)
         self.is_race = len(case.actions) > 1
         self.first_round_left, self._first_round_s = int(case.is_likely), 0.0
         self.entry = CaseResult(case.title, [it.name for it in case.actions])
@@ -134,12 +139,12 @@ class CaseSource:
         return number if self.case.is_likely else number + 1
 
     def next(self) -> Plan | None:
-        self._source = self._source or self._shared.rig.renewing(self._begin)
-        return self._shared.rig.renewing(self._source.next)
+        self._source = self._source or self._application.renewing(self._begin)
+        return self._application.renewing(self._source.next)
 
     def _begin(self) -> FaultSource | RaceSource:
         shared, runner, title = self._shared, self.runner, self.case.title
-        whole, progress, options = shared.result, shared.progress, shared.rig.options
+        whole, progress, options = shared.result, shared.progress, self._settings.options
         progress.doing("learning what it does without faults")
         try:
             expected = runner.expected
@@ -171,19 +176,17 @@ class CaseSource:
         """Make the first attempt, and again on fresh programs if late work of another trial may have failed it."""
         assert self._source
         # A job does not know which tables the application repairs, so it may have judged too early.
-        if made and made.trial.finding and self.runner.repairs.tables:
+        if made and made.trial.finding and self._model.repaired_tables(self.case.title):
             made = None
         first = self._source.attempt(plan, made)
         finding = first.trial.finding
         if not (finding and first.may_be_disturbed) or finding.rule is Rule.ALIVE:
             return first
         only_lacks_work = all(it.kind.endswith(":missing") for it in finding.parts)
-        if only_lacks_work or self._shared.rig.confirmed.issuperset(finding.names):
+        if only_lacks_work or self._model.confirmed.issuperset(finding.names):
             return first
 
-        expected = self.runner.expected
-        if self._shared.rig.bench.recovery.end_timers(expected.case):
-            expected.controls.good_run(expected.case.actions[:1])
+        self._application.run(without_timers(self.runner.expected))
         again = self._source.attempt(plan, None)
         if not again.trial.finding:
             self._dismissed.append((plan, first))
@@ -222,60 +225,51 @@ class CaseSource:
         return self._timed(partial(self._confirm, plan, failed))
 
     def _timed(self, work: Callable[[], Attempt]) -> Attempt:
-        began_s, made = time.monotonic(), self._shared.rig.renewing(work)
+        began_s, made = time.monotonic(), self._application.renewing(work)
         self.entry.spent_s += time.monotonic() - began_s
         return made
 
     def _confirm(self, plan: Plan, failed: Attempt) -> Attempt:
-        assert self._source
-        confirm, confirmed = partial(self._source.confirm, plan), self._shared.rig.confirmed
-        for _ in range(MOST_ATTEMPTS):
-            if failed.trial.outcome is not Outcome.FAIL or not (finding := failed.trial.finding):
-                return failed
-            if finding.rule is Rule.ALIVE or finding.gap:
-                return confirm(failed)
-            made = beside_controls(failed, confirm, self.runner.expected, confirmed)
-            if not made:
-                failed = self._source.attempt(plan, None)
-            elif repaired := self._repeat_for_repair(plan, made):
-                failed = repaired
-            else:
-                return made
-        raise NotJudged(UNSTEADY)
+        self._shared.progress.doing(plan.name, is_repetition=True)
+        made = self.runner.confirm(plan, failed, self._result)
+        # Each pass has found one more table that the application repairs.
+        while repaired := self._repeat_for_repair(plan, made):
+            made = self.runner.confirm(plan, repaired, self._result)
+        if self.is_race:  # its source has noted what the order could not hold
+            made.trial.excused = list(dict.fromkeys([*made.trial.excused, *failed.trial.excused]))
+        return made
 
     def _repeat_for_repair(self, plan: Plan, failed: Attempt) -> Attempt | None:
         """Repeat a confirmed failure, and wait for a repair. Return that attempt if there was one, or else None."""
-        assert self._source
-        rig = self._shared.rig
+        full_watch_s = self._settings.late_watch_s
         finding = failed.trial.finding
-        if not (finding and rig.late_watch_s and failed.trial.outcome is Outcome.FAIL):
+        if not (finding and full_watch_s and failed.trial.outcome is Outcome.FAIL):
             return None
-        if self.is_race or failed.was_watched or not self._shared.result.would_fail(finding, rig.rules.known):
+        if self.is_race or failed.was_watched or finding.rule is Rule.ALIVE or finding.gap:
             return None
-        expected = self.runner.expected
-        repairs = self.runner.repairs
-        final_tables = {it.table for it in expected.suspected} - repairable_tables(expected.suspected)
-        tables = set(finding.tables) - final_tables - repairs.tables
+        if not self._shared.result.would_fail(finding, self._settings.rules.known):
+            return None
+        suspected = self.runner.suspected
+        final_tables = {difference.table for difference in suspected} - repairable_tables(suspected)
+        tables = frozenset(finding.tables) - final_tables - self._model.repaired_tables(self.case.title)
         if not tables:
             return None
 
         # The watch ends before the time limit, because a failure that the limit interrupts counts as not confirmed.
-        available_s = self._shared.progress.limits.left_s - rig.cluster.start_s - 2 * failed.trial.seconds
-        watch_s = max(0.0, min(rig.late_watch_s, available_s))
-        if watch_s < rig.late_watch_s:
+        needed_s = self._application.cluster.start_s + 2 * failed.trial.seconds
+        watch_s = max(0.0, min(full_watch_s, self._shared.progress.limits.left_s - needed_s))
+        if watch_s < full_watch_s:
             finding.hint = (
-                f"{finding.hint} The time limit left only {int(watch_s)} s of late_watch_s={rig.late_watch_s:g}"
+                f"{finding.hint} The time limit left only {int(watch_s)} s of late_watch_s={full_watch_s:g}"
                 " to see whether the application repairs this by itself."
             ).lstrip()
         if not watch_s:
             return None
 
         self._shared.progress.show(f"watching for {watch_s:.0f} s whether {plan.name} is repaired")
-        if rig.bench.recovery.end_timers(expected.case):
-            expected.controls.good_run(expected.case.actions)
-        with repairs.examining(tables, watch_s):
-            again = attempt(self.runner, replace(plan, repeats=failed.trial))
-        return again if tables & repairs.tables else None
+        self._application.run(without_timers(self.runner.expected))
+        again = self.runner.examine(plan, tables, watch_s)
+        return again if tables & self._model.repaired_tables(self.case.title) else None
 
     def symptoms(self, trial: Trial) -> set[object]:
         return {*trial.finding.names} if trial.finding else set()
@@ -289,15 +283,15 @@ class CaseSource:
             self._record(made.trial)
 
     def _record(self, trial: Trial) -> None:
-        rig = self._shared.rig
+        rules = self._settings.rules
         whole = self._shared.result
         trial.case = self.case.title
-        if finding := whole.add(trial, text.command(self._result, trial), rig.rules.known):
+        if finding := whole.add(trial, text.command(self._result, trial), rules.known):
             self._shared.progress.announce(found_line(finding))
         if trial.finding and trial.outcome is Outcome.FAIL:
-            rig.confirmed.update(trial.finding.names)
+            self._application.session.append(Confirmed(frozenset(trial.finding.names)))
             # With a baseline, the order must not depend on what has been accepted.
-            self._has_finding |= not rig.rules.baseline and self._has(whole.failures)
+            self._has_finding |= not rules.baseline and self._has(whole.failures)
 
     def _has(self, trials: Sequence[Trial]) -> bool:
         return any(it.case == self.case.title for it in trials)
@@ -354,23 +348,10 @@ class CaseSource:
         for it in result.account:
             is_shared = it.unit == ASSUMPTIONS or it.case == it.reason
             whole.account.enter(it if is_shared else replace(it, case=f"{self.case.title}: {it.case}"))
-        for expected in self._shared.rig.learned[self.case.title]:
-            self._note_unjudged(expected)
+        for expected in self._model.learned[self.case.title]:
+            note_unjudged(whole, expected, self._application.cluster.traffic.background)
         whole.roles, whole.stopped = result.roles, whole.stopped or result.stopped
         self.entry.trials = len(result.trials)
-
-    def _note_unjudged(self, expected: Expected) -> None:
-        whole, comparison = self._shared.result, expected.comparison
-        whole.note(*comparison.unjudged)
-        for pattern in sorted(comparison.left_out, key=str):
-            reason = "a timer, a buffer or chance changes that without faults"
-            if pattern.path:
-                whole.note(f"{pattern} is left out: {reason}")
-            else:
-                whole.account.leave_out(BLIND_SPOTS, pattern, f"{reason}; if it is late work, raise quiet_s")
-        for what, reason in expected.blind_spots():
-            whole.account.leave_out(BLIND_SPOTS, what, reason)
-        whole.masks = sorted({*whole.masks, *comparison.masks.listed()})
 
     def _judge(self, *, is_cut_short: bool) -> None:
         whole, result, entry = self._shared.result, self._result, self.entry

@@ -133,17 +133,17 @@ def attempt(runner: TrialRunner, plan: Plan) -> Attempt:
 def watched(run: Callable[[], Attempt]) -> Attempt:
     """Make an attempt, and measure its time and the stalls of the machine."""
     started_s = time.monotonic()
-    with _stalls() as stalls:
+    with stalls() as stalls_s:
         result = run()
     result.seconds = time.monotonic() - started_s
-    result.stall_s = max(stalls, default=0.0)
+    result.stall_s = max(stalls_s, default=0.0)
     return result
 
 
 @contextlib.contextmanager
-def _stalls() -> Iterator[list[float]]:
+def stalls() -> Iterator[list[float]]:
     """Yield a list that, after the block, holds the length of each stall during the block."""
-    stalls = list[float]()
+    stalls_s = list[float]()
     ended = threading.Event()
 
     def beat() -> None:
@@ -154,13 +154,13 @@ def _stalls() -> Iterator[list[float]]:
             has_ended = ended.wait(_BEAT_S)
             now_s = time.monotonic()
             if now_s - last_s >= STALL_S:
-                stalls.append(now_s - last_s)
+                stalls_s.append(now_s - last_s)
             last_s = now_s
 
     thread = threading.Thread(target=beat, name="stalls", daemon=True)
     thread.start()
     try:
-        yield stalls
+        yield stalls_s
     finally:
         ended.set()
         thread.join()

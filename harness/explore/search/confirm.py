@@ -19,7 +19,7 @@ from crosswind.harness.explore.running.attempt import Attempt
 from crosswind.harness.explore.running.runner import FailsWithoutFault
 from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Outcome, Trial
 
-_MAX_REPETITIONS = 3
+MAX_REPETITIONS = 3
 _NO_CULPRIT = "this regular exchange stopped on a cluster, but after no fault alone"
 
 
@@ -28,26 +28,38 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
 
     fresh: where the repetition runs, such as "on a fresh cluster"
     """
-    trial = first.trial
     # Repeat until an attempt is conclusive. It is not if it missed a deadline during a stall of the machine, or if it
     # passed but deviated from the plan, since it has then tested something else.
-    for _ in range(_MAX_REPETITIONS):
+    for _ in range(MAX_REPETITIONS):
         repetition = repeat()
-        is_inconclusive = bool(repetition.stall_s) and repetition.is_late
-        if not is_inconclusive and (repetition.trial.outcome is Outcome.FAIL or not repetition.has_deviated):
+        has_tested_plan = repetition.trial.outcome is Outcome.FAIL or not repetition.has_deviated
+        if has_tested_plan and not is_inconclusive(repetition):
             break
-    if is_inconclusive:
+    return conclude(first, repetition, fresh, result)
+
+
+def is_inconclusive(repetition: Attempt) -> bool:
+    """Tell whether a repetition has missed a deadline while the machine stalled."""
+    return bool(repetition.stall_s) and repetition.is_late
+
+
+def is_same_failure(first: Trial, repetition: Trial) -> bool:
+    """Tell whether a repetition has failed too. A difference that may be harmless cannot confirm a certain finding."""
+    is_weaker = first.finding and repetition.finding and repetition.finding.guess and not first.finding.guess
+    return repetition.outcome is Outcome.FAIL and not is_weaker
+
+
+def conclude(first: Attempt, repetition: Attempt, fresh: str, result: Exploration) -> Attempt:
+    """Return the attempt to report for a failure and its last repetition. Raises FailsWithoutFault."""
+    trial = first.trial
+    if is_inconclusive(repetition):
         trial.outcome = Outcome.FLAKY
         trial.notes.append(
             f"not confirmed, since each repetition missed a deadline {repetition.host_problem}"
         )
         return first
 
-    # A finding with `guess` is a difference in the stores that may be harmless. It cannot confirm a certain finding.
-    first_finding = trial.finding
-    repeated_finding = repetition.trial.finding
-    is_weaker = first_finding and repeated_finding and repeated_finding.guess and not first_finding.guess
-    if repetition.trial.outcome is Outcome.FAIL and not is_weaker:
+    if is_same_failure(trial, repetition.trial):
         # If the repetition failed although its fault did not hit, and it had no order, the fault is not the cause.
         if trial.point and not (repetition.trial.hit or trial.order):
             raise FailsWithoutFault(replace(repetition.trial, point=None))

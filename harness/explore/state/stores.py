@@ -62,9 +62,11 @@ _DRIVERS = {
 _OPTIONAL_DRIVERS = {"s3": "boto3", "rabbitmq": "pika"}
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Snapshot:
     """The contents of the stores at one moment, stored as differences from their initial contents.
+
+    A snapshot equals only itself, so that it can be the key of a cache.
 
     state: the same differences, converted to row changes
     """

@@ -10,7 +10,9 @@ import pytest
 
 import crosswind
 from crosswind.harness.explore.judgement.actions import Action, Case
-from crosswind.harness.explore.judgement.rig import Rig
+from crosswind.harness.explore.judgement.application import Application
+from crosswind.harness.explore.judgement.model.lessons import NeedsRestart
+from crosswind.harness.explore.judgement.settings import Settings
 from crosswind.harness.explore.lines.repeating import _Hooks
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.stopping import Stopped
@@ -110,32 +112,29 @@ def test_a_file_that_only_the_recording_writes_is_a_gap(tmp_path):
 
 
 @pytest.fixture
-def rig():
+def application():
     worker = crosswind.Program(["sh", "-c", "echo ready; sleep 600"], ready="ready")
-    rig = Rig(
-        lambda: crosswind.start(db=crosswind.Redis(), worker=worker), crosswind.Rules(), Options(seed=1)
-    )
-    rig.running()
-    yield rig
-    rig.cluster.end()
+    settings = Settings.of(crosswind.Rules(), Options(seed=1))
+    application = Application(lambda: crosswind.start(db=crosswind.Redis(), worker=worker), settings)
+    application.running()
+    yield application
+    application.cluster.end()
 
 
-def test_a_request_that_needs_restarts_gets_them_in_its_races_too(rig):
+def test_a_request_that_needs_restarts_gets_them_in_its_races_too(application):
     cached = Action("cached", print)
     other = Action("other", print)
-    rig.bench.recovery.forgetful.add(cached.name)
-    rig.bench.case = Case((other, cached))
-    assert rig.bench.restarted == ["worker"]
-    rig.bench.case = Case((other, other))
-    assert not rig.bench.restarted
+    application.session.append(NeedsRestart(cached.name))
+    assert application.model.habits.reset(Case((other, cached))).roles == ("worker",)
+    assert not application.model.habits.reset(Case((other, other))).roles
 
 
-def test_links_add_no_delay(rig):
-    assert rig.running()._session.cluster.delay_s == 0
+def test_links_add_no_delay(application):
+    assert application.running()._session.cluster.delay_s == 0
 
 
-def test_an_order_that_the_time_limit_has_cut_ends_before_lines_are_located(rig):
-    app = rig.running()
+def test_an_order_that_the_time_limit_has_cut_ends_before_lines_are_located(application):
+    app = application.running()
     with pytest.raises(Stopped), app.in_order():
         raise Stopped
     _Hooks(set(), of_test=False).prepare(app)

@@ -19,14 +19,13 @@ from tests.harness.explore.test_judgement_groups import (
     AUDIT,
     CHARGE,
     ORDER,
-    bench_of,
     call,
     changed,
     new,
     ok,
     race,
-    under_fault,
 )
+from tests.harness.explore.written import Written
 
 
 @pytest.fixture
@@ -35,7 +34,7 @@ def file(tmp_path):
 
 
 def found(*end, name="order", once=(ORDER, AUDIT)):
-    return under_fault(bench_of(once, once * 2, (ok(), ok()), end), ok(), name=name)
+    return Written(once, once * 2, (ok(), ok()), end).under_fault(ok(), name=name)
 
 
 def explored(*findings, outcome=Outcome.FAIL, untried=0, **options):
@@ -166,7 +165,7 @@ def drawn_trial(draw, rename):
     )
     if draw.random() < 0.5:
         return race(once, twice, (first, second), [draw.choice([first, a]), b], end, rename("remove"))
-    return under_fault(bench_of(once, twice, (first, second), end), a, name=rename("remove"))
+    return Written(once, twice, (first, second), end).under_fault(a, name=rename("remove"))
 
 
 def test_other_words_change_only_the_group_of_a_difference(file):

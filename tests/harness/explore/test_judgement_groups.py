@@ -1,30 +1,23 @@
 """Each kind of difference to review beside the finding that is nearest to it, on states that are written out."""
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 
 import pytest
 
 from crosswind import Validity
-from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply, Rules
-from crosswind.harness.explore.judgement.bench import Run
+from crosswind.harness.explore.judgement.actions import Answer, NotJudged, Reply, Rules
 from crosswind.harness.explore.judgement.comparison import Comparison
-from crosswind.harness.explore.judgement.faults import UnderFault
-from crosswind.harness.explore.judgement.learning import Expected, NotJudged
-from crosswind.harness.explore.judgement.pace import Pace
-from crosswind.harness.explore.judgement.recovery import Recovery
 from crosswind.harness.explore.judgement.replies import with_status
-from crosswind.harness.explore.judgement.serial import Race
 from crosswind.harness.explore.judgement.words import admits_failure, uses_up_token
-from crosswind.harness.explore.running.background import Background
 from crosswind.harness.explore.search.stopping import Limits, Stopped, note_stop
 from crosswind.harness.explore.state import Change, Masks, StoreError
 from crosswind.harness.explore.state.files import Folder
-from crosswind.harness.explore.state.noise import Noise
 from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.judgement import CaseResult, Judgement, summary
 from crosswind.reports.exploration.page import write_report
 from crosswind.reports.exploration.result import FAULTS, ORDERS, Message, Outcome, Point, Trial
+from tests.harness.explore.written import Written
 
 NOW = datetime.now(UTC).isoformat()
 
@@ -246,49 +239,8 @@ def test_a_text_admits_a_failure_only_by_a_new_word_of_failure():
     assert not admits_failure(ok('{"id": null, "balance": 80}'), ok('{"id": 1, "balance": 90}'))
 
 
-def bench_of(once, twice, replies, end):
-    """Return a bench on which one run, or two, end so; and on which a trial ends in the state `end`."""
-    return SimpleNamespace(
-        rules=Rules(),
-        run=lambda actions, *_: Run(
-            replies[: len(actions)], tuple((once, twice)[len(actions) - 1]), halfway=tuple(once)
-        ),
-        settle=lambda *_: tuple(end),
-        within_s=0,
-        pause_s=0,
-        is_late=False,
-        traffic=SimpleNamespace(messages=[], background=Background()),
-        pace=Pace(Noise()),
-        stores=SimpleNamespace(keep_order=lambda _: False),
-        calls=list,
-        noise=Noise(),
-        recovery=Recovery(list),
-        probes={},
-        providers={"bank"},
-        sequences=set(),
-        awaited=set(),
-        gap_s=0,
-        watch_idle=lambda *_: False,
-        read=tuple,
-        perform=lambda _: ok(),
-    )
-
-
 def race(once, twice, serial, got, end, name="redeem", messages=(), deadlock=""):
-    bench = bench_of(once, twice, serial, end)
-    bench.traffic.messages += messages
-    return Race(bench, Expected(bench, Case((Action(name, print),) * 2), {}), got, deadlock).judge()
-
-
-def under_fault(bench, reply, target="db", label="x", name="order"):
-    """Judge a trial as a search does: again, if it lacked something that is learned only on demand."""
-    expected = Expected(bench, Case((Action(name, print, ("former",)),)), {})
-    while True:
-        found = UnderFault(bench, expected, Point("crash", "api", target, label)).judge(
-            reply, may_repeat=False
-        )
-        if not (found and expected.learn_again()):
-            return found
+    return Written(once, twice, serial, end, messages=messages, deadlock=deadlock).race(got, name)
 
 
 def message(source, side, label, **more):
@@ -373,17 +325,20 @@ def test_other_replies_are_to_review_unless_two_requests_claim_the_work_of_one()
 
 def test_two_successes_may_name_the_one_new_row():
     ids = iter(range(10, 99))
-    bench = bench_of([], [], (), [new("tags", key="7", id=7)])
 
-    def run(actions, *_):
-        at = next(ids)
-        state = (new("tags", key=str(at), id=at),)
-        return Run((ok(f'{{"id": {at}}}'), CONFLICT)[: len(actions)], state, halfway=state)
+    class Tags(Written):
+        def control(self, count):
+            if count == 1:
+                self.id = next(ids)
+            return (ok(f'{{"id": {self.id}}}'), CONFLICT)[count - 1], [
+                new("tags", key=str(self.id), id=self.id)
+            ]
 
-    bench.run = run
-    expected = Expected(bench, Case((Action("tag", print),) * 2), {})
-    assert "the one new row" in Race(bench, expected, [ok('{"id": 7}')] * 2).judge().guess
-    assert not Race(bench, expected, [ok('{"id": 7}'), ok('{"id": 8}')]).judge().guess
+    def judge(*replies):
+        return Tags([], [], (), [new("tags", key="7", id=7)]).race(replies, "tag")
+
+    assert "the one new row" in judge(ok('{"id": 7}'), ok('{"id": 7}')).guess
+    assert not judge(ok('{"id": 7}'), ok('{"id": 8}')).guess
 
 
 @pytest.mark.parametrize("buyers", [("ann", "bob"), ("ann", "ann")])
@@ -414,23 +369,22 @@ def test_a_lost_extension_of_a_time_is_to_review_also_beside_another_change():
 
 
 def test_a_2xx_is_a_promise():
-    bench = bench_of([ORDER], [ORDER], (ok("stored"), ok("duplicate")), [])
+    app = Written([ORDER], [ORDER], (ok("stored"), ok("duplicate")), [])
     for reply in (ok("duplicate"), ok("pending", "202"), ok("failed, will retry", "202")):
-        found = under_fault(bench, reply)
+        found = app.under_fault(reply)
         assert found.name == "acknowledged:order:orders:missing"
         assert not found.guess
     assert "acknowledged:former:orders:missing" in found.aliases
-    assert under_fault(bench, ok('{"ok": false}')).guess
+    assert app.under_fault(ok('{"ok": false}')).guess
 
 
 @pytest.mark.parametrize(("keys", "is_finding"), [("aa", True), ("ab", False), ("", False)])
 def test_work_that_the_retry_of_a_client_doubles(keys, is_finding):
-    bench = bench_of([ORDER], [ORDER] * 2, (ok(), ok()), [ORDER] * 2)
-    bench.calls = lambda: ["POST /a -> 500", "POST /a -> 200"]
-    bench.traffic.messages += [
-        message("client", "request", "POST /a", note=f"idempotency key {it}") for it in keys
-    ]
-    found = under_fault(bench, BROKEN)
+    app = Written([ORDER], [ORDER] * 2, (ok(), ok()), [ORDER] * 2)
+    for number, key in enumerate(keys or "  "):
+        note = f"idempotency key {key}" if keys else ""
+        app.messages.append(replace(message("client", "request", "POST /a", note=note), exchange=number))
+    found = app.under_fault(BROKEN)
     assert bool(found.guess) != is_finding
     assert not found.is_general
 
@@ -438,9 +392,10 @@ def test_work_that_the_retry_of_a_client_doubles(keys, is_finding):
 @pytest.mark.parametrize(("minutes", "code"), [(20, 2), (-20, 1)])
 def test_a_job_that_waits_for_its_retry_is_a_gap(minutes, code):
     job = new("jobs", at=str(datetime.now(UTC) + timedelta(minutes=minutes)))
-    bench = bench_of([ORDER, CHARGE], [], (ok(), ok()), [ORDER, job])
-    bench.is_late, result = True, Judgement("", "t", False, "", 1, False, finished=True)
-    result.add(Trial(None, Outcome.FAIL, finding=under_fault(bench, ok())), "", [])
+    app = Written([ORDER, CHARGE], [], (ok(), ok()), [ORDER, job])
+    app.workers = frozenset({"worker"})
+    result = Judgement("", "t", False, "", 1, False, finished=True)
+    result.add(Trial(None, Outcome.FAIL, finding=app.under_fault(ok())), "", [])
     assert result.exit_code == code
     assert ("still retrying" in summary(result)) == (code == 2)
 
@@ -448,8 +403,8 @@ def test_a_job_that_waits_for_its_retry_is_a_gap(minutes, code):
 def test_a_refusal_after_the_work_is_to_review_only_if_a_session_is_all_that_is_missing():
     def judge(*end):
         once = [ORDER, SESSION]
-        bench = bench_of(once, once * 2, (ok(), ok()), end)
-        return under_fault(bench, CONFLICT, label="INSERT django_session")
+        app = Written(once, once * 2, (ok(), ok()), end)
+        return app.under_fault(CONFLICT, label="INSERT django_session")
 
     assert judge(ORDER).guess
     assert judge(ORDER, SESSION).name == "refused:order:orders"
@@ -458,7 +413,7 @@ def test_a_refusal_after_the_work_is_to_review_only_if_a_session_is_all_that_is_
 
 def test_a_refund_is_a_finding_if_the_work_stays():
     def judge(more, target="db"):
-        return under_fault(bench_of([ORDER, CHARGE], [], (ok(), ok()), [ORDER, CHARGE, more]), ok(), target)
+        return Written([ORDER, CHARGE], [], (ok(), ok()), [ORDER, CHARGE, more]).under_fault(ok(), target)
 
     refund = call("POST /refunds")
     assert not judge(refund).guess
@@ -470,16 +425,15 @@ def test_a_refund_is_a_finding_if_the_work_stays():
 def test_a_lock_that_expires_excuses_the_wait_but_not_half_of_the_work():
     def judge(half):
         once = [ORDER, LEDGER]
-        state = [HOLD, *half]
-        bench = bench_of(once, once * 2, (ok(), ok()), state)
-        bench.read = lambda: tuple(state)
-        bench.calls = list
-        bench.stores.expire = lambda tables: state.remove(HOLD)
-        bench.perform = lambda _: (
-            Reply(Answer.REFUSAL, "409") if HOLD in state else state.extend(once) or ok()
-        )
-        expected = Expected(bench, Case((Action("order", print),)), {})
-        return UnderFault(bench, expected, Point("crash", "api", "db", "x")).judge(BROKEN, may_repeat=False)
+
+        class Locking(Written):
+            def retry(self):
+                if HOLD in self.end:
+                    return Reply(Answer.REFUSAL, "409")
+                self.end = self.end + once
+                return ok()
+
+        return Locking(once, once * 2, (ok(), ok()), [HOLD, *half]).under_fault(BROKEN)
 
     assert not judge([])
     assert judge([ORDER]).tables == ["orders"]
@@ -507,14 +461,14 @@ def test_a_reset_writes_through_no_link(tmp_path):
 
 def test_half_of_the_work_is_named_by_what_the_nearer_end_lacks():
     once = [ORDER, new("items"), new("feed")]
-    bench = bench_of(once, once * 2, (ok(), ok()), once + once[:2])
-    assert under_fault(bench, BROKEN).name == "atomic:order:feed"
+    app = Written(once, once * 2, (ok(), ok()), once + once[:2])
+    assert app.under_fault(BROKEN).name == "atomic:order:feed"
 
 
 def test_an_action_that_fails_without_faults_is_not_judged():
-    bench = bench_of([], [], (Reply(Answer.REFUSAL, "403", "log in"),) * 2, [])
+    app = Written([], [], (Reply(Answer.REFUSAL, "403", "log in"),) * 2, [])
     with pytest.raises(NotJudged, match="order answered 403 without any fault: log in"):
-        Expected(bench, Case((Action("order", print),)), {})
+        app.under_fault(BROKEN)
 
 
 def failed(*tables, rule=Rule.ATOMIC, sentence="half"):
@@ -538,8 +492,8 @@ def test_the_steps_of_one_defect_are_one_finding_and_a_known_one_hides_no_other(
 
 
 def test_a_retry_that_is_taken_for_a_duplicate_loses_the_work_although_the_mark_expires():
-    bench = bench_of([ORDER], [ORDER], (ok(), ok()), [HOLD])
-    assert under_fault(bench, BROKEN).tables == ["orders"]
+    app = Written([ORDER], [ORDER], (ok(), ok()), [HOLD])
+    assert app.under_fault(BROKEN).tables == ["orders"]
 
 
 def test_a_time_that_all_runs_share_and_a_number_that_looks_like_one_count_exactly():

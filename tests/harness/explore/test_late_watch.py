@@ -10,8 +10,8 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.judgement import late_watch
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.judgement.settings import LATE_WATCH_VARIABLE, late_watch_s
 from crosswind.harness.explore.judgement.source import CaseSource
-from crosswind.harness.explore.judgement.successes import LATE_WATCH_VARIABLE, late_watch_s
 from crosswind.harness.explore.search.stopping import Limits
 from crosswind.reports.exploration.judgement import verdict
 from crosswind.system.servers.smtp import Smtp
@@ -96,9 +96,9 @@ def test_usual_replies_share_one_watch_and_the_pass_says_so(monkeypatch, capsys)
     watches = []
     watch = late_watch.watch
 
-    def counted(bench, seconds):
+    def counted(habits, seconds):
         watches.append(seconds)
-        return watch(bench, seconds)
+        return watch(habits, seconds)
 
     monkeypatch.setattr(late_watch, "watch", counted)
     result = explored("shrugs", only="GET")
@@ -116,9 +116,9 @@ def test_a_poll_needs_no_control_as_long_as_the_watch(monkeypatch):
     watches = []
     watch = late_watch.watch
 
-    def counted(bench, seconds):
+    def counted(habits, seconds):
         watches.append(seconds)
-        return watch(bench, seconds)
+        return watch(habits, seconds)
 
     monkeypatch.setattr(late_watch, "watch", counted)
     result = explored("shrugs", only="GET", polls=True)

@@ -2,8 +2,7 @@
 
 import asyncio
 import socket
-from contextlib import ExitStack, closing
-from dataclasses import replace
+from contextlib import closing
 from pathlib import Path
 
 import aiohttp
@@ -14,8 +13,10 @@ from crosswind.harness.explore.appfile import cases, recorder, roles
 from crosswind.harness.explore.appfile.file import read
 from crosswind.harness.explore.appfile.front import Front
 from crosswind.harness.explore.judgement.actions import LeftOut
-from crosswind.harness.explore.judgement.bench import Bench
-from crosswind.harness.explore.running.traffic import Traffic
+from crosswind.harness.explore.judgement.application import Application
+from crosswind.harness.explore.judgement.experiments import Locate
+from crosswind.harness.explore.judgement.settings import Settings
+from crosswind.harness.explore.search.options import Options
 from crosswind.reports.account import Account
 
 pytestmark = pytest.mark.systems
@@ -63,24 +64,25 @@ def test_each_request_is_explored_or_accounted_for(tmp_path):
     (tmp_path / "app.toml").write_text(NOTES)
     file = read(tmp_path / "app.toml")
     account = Account()
+    settings = Settings.of(file.rules, Options(seed=1, timeout_s=60))
+    application = Application(lambda: crosswind.start(roles.system(file)), settings)
     with (
-        crosswind.start(roles.system(file)) as app,
-        ExitStack() as stack,
+        application.cluster.stack,
         socket.create_server(("127.0.0.1", 0)) as listener,
         closing(Front()) as front,
     ):
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        bench = Bench(app, replace(file.rules, timeout_s=60), Traffic(app, str, {}), stack)
-        front.recorder = recorder.Recorder(app, stores := bench.stores, 0.02, 60, bool)
+        app = application.running()
+        front.recorder = recorder.Recorder(app, stores := application.stores, 0.02, 60, bool)
         front.serve(app, "api", listener)
         asyncio.run(use(url))
         recording = front.recorder.finish()
-        chosen = cases.Chooser(recording, bench.rules, account).cases()
+        chosen = cases.Chooser(recording, settings.rules, account).cases()
         by_name = {it.title: it for it in chosen}
         with pytest.raises(LeftOut, match="410 in place of 200"):
-            by_name["POST /event/nonce"].locate(bench)
+            application.perform(Locate(by_name["POST /event/nonce"]))
         # Both requests of a pair work in its state, and of two renames it has the one of the starred note.
-        pair = by_name["POST /notes/*/star+POST /notes/*/rename"].locate(bench)
+        pair = application.perform(Locate(by_name["POST /notes/*/star+POST /notes/*/rename"])).located
         stores.reset(pair.start)
         assert [action.perform(app).status for action in pair.actions] == ["303 to /notes"] * 2
         assert [it.new for it in stores.read() if it.table == "notes"] == [

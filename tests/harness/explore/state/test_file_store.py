@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from crosswind.clusters.files import databases
-from crosswind.harness.explore.judgement.file_noise import FileNoise
+from crosswind.harness.explore.judgement.executor.file_noise import FileNoise
 from crosswind.harness.explore.state import Stores, file_rows
 from crosswind.harness.explore.state.file_places import InView
 from crosswind.harness.explore.state.file_store import Files

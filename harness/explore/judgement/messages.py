@@ -1,0 +1,49 @@
+"""Picks out what the messages of a run say about an action's requests and about its late work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.result import Message
+
+# The caller, the server, and the request without its values.
+Call = tuple[str, str, str]
+
+
+def calls_of(messages: Iterable[Message]) -> set[Call]:
+    requests = (message for message in messages if message.side == "request" and not message.routine)
+    return {(request.source, request.target, request.statement or request.label) for request in requests}
+
+
+def client_calls(messages: Sequence[Message]) -> list[str]:
+    """Return the latest label of each exchange that the test's client has begun within these messages."""
+    own_messages = [message for message in messages if message.source == CLIENT]
+    begun = {message.exchange for message in own_messages if message.side == "request"}
+    labels = {message.exchange: message.label for message in own_messages if message.exchange in begun}
+    return list(labels.values())
+
+
+def may_have_written(message: Message) -> bool:
+    return message.side == "reply" and not (message.routine or message.harmless)
+
+
+def end_of_action(messages: Sequence[Message]) -> int:
+    """Return the index that follows the client's last message, or the end if the client has sent none."""
+    for index in reversed(range(len(messages))):
+        if messages[index].source == CLIENT:
+            return index + 1
+    return len(messages)
+
+
+def late_writes(messages: Sequence[Message]) -> list[Message]:
+    """Return the replies to background requests that may write, and that came after the action had its reply."""
+    return list(filter(may_have_written, messages[end_of_action(messages) :]))
+
+
+def ticks_in(messages: Sequence[Message], seconds: float) -> list[Message]:
+    """Return the messages of timers. A job that was left in a store is done once, but a timer comes in each half."""
+    early = {(message.label, message.statement) for message in messages if message.time_s < seconds / 2}
+    late = {(message.label, message.statement) for message in messages if message.time_s >= seconds / 2}
+    recurring = early & late
+    return [message for message in messages if (message.label, message.statement) in recurring]

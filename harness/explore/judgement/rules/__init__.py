@@ -1,0 +1,39 @@
+"""The rules. Each is a pure function of a trial's evidence and of what is expected.
+
+A rule returns None if it has nothing to say, a `Verdict` with a finding or with notes, or a `Need` for more evidence.
+To add one, write such a function and list it here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from crosswind.harness.explore.judgement.model.expected import Expected
+from crosswind.harness.explore.judgement.rules.acknowledged import acknowledged
+from crosswind.harness.explore.judgement.rules.alive import answers_despite_fault, both_answer
+from crosswind.harness.explore.judgement.rules.atomic import atomic
+from crosswind.harness.explore.judgement.rules.evidence import FaultEvidence, Need, RaceEvidence, Verdict
+from crosswind.harness.explore.judgement.rules.refused import refused, refused_in_race
+from crosswind.harness.explore.judgement.rules.serial import serial
+
+Evidence = TypeVar("Evidence", FaultEvidence, RaceEvidence)
+RuleFunction = Callable[[Evidence, Expected], Verdict | Need | None]
+
+FAULT_RULES: Sequence[RuleFunction[FaultEvidence]] = (answers_despite_fault, acknowledged, refused, atomic)
+RACE_RULES: Sequence[RuleFunction[RaceEvidence]] = (both_answer, serial, refused_in_race)
+
+
+def judge(rules: Sequence[RuleFunction[Evidence]], evidence: Evidence, expected: Expected) -> Verdict | Need:
+    """Apply rules in their order, until one has a finding or a need. A verdict has the notes of all of them."""
+    notes: tuple[str, ...] = ()
+    for rule in rules:
+        result = rule(evidence, expected)
+        if isinstance(result, Verdict):
+            notes += result.notes
+            if result.finding:
+                return replace(result, notes=notes)
+        elif result:
+            return result
+    return Verdict(notes=notes)
