@@ -165,9 +165,10 @@ class LateWatch:
 
     def _grouped(self, trials: Sequence[WatchedTrial]) -> _Groups:
         # A row that a request has left may be a timer's job, so each kind of such rows must stay for a whole watch.
+        # Jobs for different failed calls may share one table, so each failed call counts as a kind too.
         failed = self._shared.result.failures
         keepers = {
-            (it.source, it.leftovers): it
+            (it.source, it.leftovers, frozenset(it.hit_calls)): it
             for it in trials
             if it.leftovers and not any(it.made.trial is each for each in failed)
         }

@@ -50,6 +50,11 @@ class Settings:
             late_watch_s=late_watch_s(rules.late_watch_s),
         )
 
+    @property
+    def expects_slow_repairs(self) -> bool:
+        """Tell whether the user has asked for a longer watch than the default."""
+        return self.late_watch_s > _LATE_WATCH_S
+
 
 def check_rules(rules: Rules, roles: Collection[str] = ()) -> None:
     """Raise PlanError for a rule that makes no sense. roles: the names of the roles, if they are known yet"""

@@ -258,6 +258,9 @@ class CaseSource:
         # The watch ends before the time limit, because a failure that the limit interrupts counts as not confirmed.
         needed_s = self._application.cluster.start_s + 2 * failed.trial.seconds
         watch_s = max(0.0, min(full_watch_s, self._shared.progress.limits.left_s - needed_s))
+        if self._settings.expects_slow_repairs:
+            # The user has said that a shorter watch proves nothing, so here the failure must stay unconfirmed.
+            watch_s = full_watch_s
         if watch_s < full_watch_s:
             finding.hint = (
                 f"{finding.hint} The time limit left only {int(watch_s)} s of late_watch_s={full_watch_s:g}"

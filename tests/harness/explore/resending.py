@@ -16,6 +16,7 @@ DELAY_S = float(os.environ["DELAY_S"])
 db = redis.from_url(f"redis://{os.environ['DB']}", protocol=2, driver_info=None)
 order_numbers = itertools.count()
 pending_timers = []
+seen_events = set()
 
 
 def charge(**headers):
@@ -146,6 +147,74 @@ def frees_a_sold_seat():
     return sell_seat(lambda: db.pipeline().srem("holds", "A1").set("seat", "free").execute())
 
 
+def book_seat(on_failure):
+    """Hold a seat and sell it. The hold of a failed request refuses all others, until `on_failure` ends it."""
+    try:
+        if db.exists("seat") or not db.sadd("holds", "A1"):
+            return 409
+        db.eval("redis.call('SET', 'seat', 'sold') redis.call('SREM', 'holds', 'A1')", 0)
+    except redis.RedisError:
+        threading.Timer(DELAY_S, on_failure).start()
+        raise
+    return 200
+
+
+def frees_a_failed_hold():
+    return book_seat(lambda: db.srem("holds", "A1"))
+
+
+def keeps_a_failed_hold():
+    return book_seat(lambda: None)
+
+
+def notes_its_event_first():
+    if "paid" not in seen_events:
+        seen_events.add("paid")
+        db.set("paid", 1)
+    return 200
+
+
+def notes_its_event_last():
+    if "paid" not in seen_events:
+        db.set("paid", 1)
+        seen_events.add("paid")
+    return 200
+
+
+def credits_its_own_retry():
+    """Turn a second payment into store credit. After a lost reply, the service takes its own retry for one."""
+    db.set("order", "open")
+    try:
+        is_first = db.setnx("paid", 1)
+    except redis.RedisError:
+        is_first = db.setnx("paid", 1)
+    if not is_first:
+        db.incrby("credit", 100)
+    return 200
+
+
+def queues_failed_steps():
+    """Leave each failed step to a worker. Only the second step may run twice."""
+    for name, step in STEPS.items():
+        try:
+            step()
+        except redis.RedisError:
+            db.zadd("steps", {name: time.time() + DELAY_S})
+    return 200
+
+
+STEPS = {"points": lambda: db.incrby("points", 10), "tier": lambda: db.set("tier", "gold")}
+
+
+def take_steps():
+    while True:
+        time.sleep(0.3)
+        with contextlib.suppress(redis.RedisError):
+            for name in db.zrangebyscore("steps", 0, time.time()):
+                STEPS[name.decode()]()
+                db.zrem("steps", name)
+
+
 def refuses_and_undoes_late():
     try:
         db.set("booked", 1)
@@ -179,6 +248,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
+    if os.environ["TAKES_STEPS"]:
+        threading.Thread(target=take_steps, daemon=True).start()
     if os.environ["TAKES_JOBS"]:
         threading.Thread(target=take_jobs, daemon=True).start()
     ThreadingHTTPServer((os.environ["HOST"], int(os.environ["PORT"])), Handler).serve_forever()

@@ -28,12 +28,22 @@ def _in_a_folder(tmp_path, monkeypatch):
 
 
 def explored(
-    names, faults="lose-reply", *, delay_s=2, watch_s=3.5, ignore=(), only="bank", polls=False, **options
+    names,
+    faults="lose-reply",
+    *,
+    delay_s=2,
+    watch_s=3.5,
+    ignore=(),
+    restart=(),
+    only="bank",
+    polls=False,
+    **options,
 ):
     env = ENV | {
         "MAIL": "{mail}",
         "DELAY_S": str(delay_s),
         "TAKES_JOBS": "yes" if polls or "leaves_a_job" in names else "",
+        "TAKES_STEPS": "yes" if "queues_failed_steps" in names else "",
     }
     roles = {
         "db": crosswind.Redis(),
@@ -42,7 +52,7 @@ def explored(
         "api": crosswind.Program("{python} {here}/resending.py", port=8000, env=env),
     }
     cases = [Case((posting(it),)) for it in names.split()]
-    rules = Rules(late_watch_s=watch_s, ignore=ignore)
+    rules = Rules(late_watch_s=watch_s, ignore=ignore, restart=restart)
     return explore_cases(
         roles, cases, rules, faults, title="t", command=lambda it: it.name, only=only, **options
     )
@@ -199,9 +209,43 @@ def test_a_difference_that_stays_or_that_a_repair_makes_is_a_finding(name, delay
 
 @pytest.mark.long
 def test_a_finding_says_so_if_the_time_limit_has_shortened_the_wait_for_its_repair():
-    result = explored("keeps_its_hold", "lose-request", only="SREM", watch_s=600, time_limit_s=40)
+    result = explored("keeps_its_hold", "lose-request", only="SREM", watch_s=20, time_limit_s=20)
     assert result.exit_code == 1
-    assert "of late_watch_s=600 to see whether the application repairs this" in result.findings[0].hint
+    assert "of late_watch_s=20 to see whether the application repairs this" in result.findings[0].hint
+
+
+@pytest.mark.long
+def test_a_difference_is_unconfirmed_if_the_time_limit_ends_a_watch_that_the_user_has_lengthened():
+    result = explored(
+        "ends_its_hold_late", "lose-request", only="SREM", delay_s=60, watch_s=65, time_limit_s=25
+    )
+    assert result.validity is Validity.UNKNOWN
+    assert [trial.finding.tables for trial in result.unconfirmed] == [["db:holds"]]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "exit_code"), [("frees_a_failed_hold", 0), ("keeps_a_failed_hold", 1)])
+def test_a_retry_that_a_hold_has_refused_is_sent_again_after_the_repair(name, exit_code):
+    assert explored(name, only="SADD", delay_s=8, watch_s=10).exit_code == exit_code
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "exit_code"), [("notes_its_event_last", 0), ("notes_its_event_first", 1)])
+def test_a_retry_that_only_the_memory_of_a_service_drops_is_found(name, exit_code):
+    assert explored(name, "lose-request", only="SET", watch_s=0, restart=["api"]).exit_code == exit_code
+
+
+@pytest.mark.slow
+def test_a_row_that_only_a_second_run_writes_is_a_finding():
+    result = explored("credits_its_own_retry", only="SETNX", watch_s=0)
+    assert result.exit_code == 1
+    assert [finding.tables for finding in result.findings] == [["db:credit"]]
+
+
+@pytest.mark.long
+def test_jobs_of_different_steps_in_one_queue_are_each_watched():
+    result = explored("queues_failed_steps", only="INCRBY|SET", ignore=["steps"])
+    assert [finding.tables for finding in result.findings] == [["db:points"]]
 
 
 @pytest.mark.long

@@ -57,7 +57,9 @@ def acknowledged(trial: FaultEvidence, expected: Expected) -> Verdict | Need | N
     finding.aliases += aliases(former, expected.case)
     if retried.finding:
         finding.aliases += retried.finding.aliases
-    needs_more_runs = only_values_differ or admits_failure
+    # A row that no single run writes may be what a second run writes. The request has then done its work twice.
+    has_unusual_row = any(map(expected.comparison.is_unusual, done.differences))
+    needs_more_runs = only_values_differ or admits_failure or has_unusual_row
     return Verdict(finding, tuple(done.differences), retried.notes, needs_more_runs)
 
 

@@ -34,8 +34,10 @@ _TAKEN_BACK = Guess("the failed request seems to have taken its call back", is_b
 
 
 def atomic(trial: FaultEvidence, expected: Expected) -> Verdict | Need | None:
-    if trial.reply.answer is Answer.SUCCESS or not expected.comparison.view(trial.state):
+    if trial.reply.answer is Answer.SUCCESS:
         return None
+    if not expected.comparison.view(trial.state):
+        return _judge_what_memory_keeps(trial, expected)
     done = compare(trial, expected, trial.state, expected.once.state)
     if not done.differences:
         if expected.once.replies[0].answer is not Answer.SUCCESS:
@@ -44,6 +46,28 @@ def atomic(trial: FaultEvidence, expected: Expected) -> Verdict | Need | None:
         if not hits_provider(trial.point, expected):
             return Verdict(notes=(_REPEAT_NOT_JUDGED,))
     return judge_retry(trial, expected, done)
+
+
+def _judge_what_memory_keeps(trial: FaultEvidence, expected: Expected) -> Verdict | Need | None:
+    """Judge a failure that has left the stores unchanged. A service may still remember it, and then drop its retry.
+
+    Only a service that needs restarts is known to keep such state. Its memory may also change the values that a retry
+    writes, so the retry fails the rule only if it answers success and writes nothing.
+    """
+    once = expected.once
+    is_work = once.replies[0].answer is Answer.SUCCESS and expected.comparison.view(once.state)
+    if not (is_work and expected.habits.restarted(expected.case)) or trial.reply.answer is Answer.NONE:
+        return None
+    retry = trial.retry
+    if not retry:
+        return NeedsRetry(frozenset())
+    if retry.reply.answer is not Answer.SUCCESS or expected.comparison.view(retry.state):
+        return None
+    missing = compare(trial, expected, retry.state, once.state)
+    if not missing.differences:
+        return None
+    start = f"{answered(trial.reply)} after {trial.point}; its retry {answered(retry.reply)}, and"
+    return Verdict(finding_for(trial, expected, Rule.ATOMIC, start, missing), tuple(missing.differences))
 
 
 def allowed_ends(expected: Expected) -> list[State]:

@@ -111,7 +111,12 @@ class Gathering:
         seconds = self._task.examining_s if self._examined else habits.settings.late_watch_s
         self._examined = frozenset()
         seen = yield habits.wait(expected.case, stay_s, seconds)
-        repaired = repaired_in(seen.state)
+        state = seen.state
+        if self._may_succeed_now(evidence.retry, state):
+            evidence = yield from self._with_retry(evidence, frozenset())
+            assert evidence.retry
+            state = evidence.retry.state
+        repaired = repaired_in(state)
         yield Repairs(expected.title, repaired)
         self._result.excused += [
             f"{expected.action.name} can leave `{table}` wrong after a fault;"
@@ -122,6 +127,13 @@ class Gathering:
         # Without a repair, late work is left to the watch after the search, which has a control that lasts as long.
         if retry := evidence.retry:
             return replace(
-                evidence, retry=replace(retry, state=seen.state if repaired else retry.state, is_final=True)
+                evidence, retry=replace(retry, state=state if repaired else retry.state, is_final=True)
             )
-        return replace(evidence, state=seen.state if repaired else evidence.state, unrepaired=evidence.state)
+        return replace(evidence, state=state if repaired else evidence.state, unrepaired=evidence.state)
+
+    def _may_succeed_now(self, retry: Retry | None, state: State) -> bool:
+        """Tell whether the stores have changed since a retry failed, as when a timer has ended a hold."""
+        if not retry or retry.reply.answer is Answer.SUCCESS:
+            return False
+        view = self._expected.comparison.view
+        return view(state) != view(retry.state)
