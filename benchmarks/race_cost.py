@@ -4,7 +4,7 @@
 
 A correct service on PostgreSQL is recorded with two edits and a sign-up, and its races are explored for a time.
 The cost of a trial is the time from the end of the recording to the end of the search, divided by the trials. So it has
-its share of all learning, resets and waits. The requests in series are timed before the recording.
+its share of all learning, resets and waits. The requests in series are timed by the service, in the recording.
 Exits with 1 if a trial takes more than twice the time of its two requests, plus 0.3 s.
 """
 
@@ -13,6 +13,8 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import re
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -29,20 +31,13 @@ APP = """
 roles.db = "postgres"
 roles.api = {{ port = 18000, run = "exec $PYTHON {service} {work_s}" }}
 """
-# `prepare` calls the service past the recorder's waits, so its second round of requests gives their plain time.
-PREPARE = """
-for round in warm-up timed; do
-  for path in name/$round town/$round users/$round; do
-    curl -fsS -X POST -o /dev/null -w '%{time_total}\\n' $URL/$path
-  done > $HERE/$round.txt
-done
-"""
-REQUESTS = "for path in name/ann town/bern users/bob; do curl -fsS -X POST $URL/$path; done"
+# The recorder delays each reply, so the service itself says how long the request took.
+REQUESTS = "for path in name/ann town/bern users/bob; do curl -fsS -X POST -w 'took %header{took}\\n' $URL/$path; done"
 
 
 @dataclass(frozen=True)
 class Cost:
-    """The result of one exploration. series_s: the time of two average requests, one after the other"""
+    """The result of one exploration. series_s: the time of two median requests, one after the other"""
 
     trials: int
     series_s: float
@@ -61,7 +56,7 @@ def measure(work_s: float, time_limit: str) -> Cost:
     """Explore the races of a service whose requests each work for this time."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        app = f"prepare = '''{PREPARE}'''\n" + APP.format(service=SERVICE, work_s=work_s)
+        app = APP.format(service=SERVICE, work_s=work_s)
         (folder / "app.toml").write_text(app)
         crosswind = Path(sys.executable).with_name("crosswind")
         flags = ["--faults=race", "--seed=1", f"--time-limit={time_limit}"]
@@ -71,7 +66,7 @@ def measure(work_s: float, time_limit: str) -> Cost:
             sys.exit(f"the correct service did not pass:\n{run.stdout}{run.stderr}")
         [report] = folder.glob("reports/explorations/*/exploration.json")
         result = json.loads(report.read_text())
-        requests_s = [float(line) for line in (folder / "timed.txt").read_text().split()]
+        requests_s = [float(seconds) for seconds in re.findall(r"^took ([\d.]+)$", run.stdout, re.MULTILINE)]
 
     seconds_of = {
         activity: seconds
@@ -80,7 +75,7 @@ def measure(work_s: float, time_limit: str) -> Cost:
     }
     # An order that did not repeat has shown nothing, so it counts only with its time.
     passed_trials = sum(trial["outcome"] == "ok" for trial in result["trials"])
-    return Cost(passed_trials, 2 * sum(requests_s) / len(requests_s), seconds_of)
+    return Cost(passed_trials, 2 * statistics.median(requests_s), seconds_of)
 
 
 def main() -> int:

@@ -33,6 +33,7 @@ def serve(db: psycopg.Connection[Any], route: str, value: str) -> None:
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
+        began_s = time.monotonic()
         _, route, value = self.path.split("/")
         time.sleep(float(sys.argv[1]))
         db = pool.get()
@@ -42,6 +43,7 @@ class Handler(BaseHTTPRequestHandler):
         finally:
             pool.put(db)
         self.send_response(204)
+        self.send_header("Took", f"{time.monotonic() - began_s:.4f}")
         self.end_headers()
 
 
