@@ -235,7 +235,7 @@ def test_a_deadline_that_a_stall_has_broken_is_no_failure(monkeypatch, stalls, o
             left.pop()
             raise crosswind.NotInTime("too late")
 
-    monkeypatch.setattr(attempt, "_stalls", stalling)
+    monkeypatch.setattr(attempt, "stalls", stalling)
     [trial] = explored(Store, scenario, "lose-request").trials
     assert trial.outcome == outcome
     assert "stalled for 2.0 s" in trial.notes[-1]
