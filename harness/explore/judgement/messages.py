@@ -39,11 +39,3 @@ def end_of_action(messages: Sequence[Message]) -> int:
 def late_writes(messages: Sequence[Message]) -> list[Message]:
     """Return the replies to background requests that may write, and that came after the action had its reply."""
     return list(filter(may_have_written, messages[end_of_action(messages) :]))
-
-
-def ticks_in(messages: Sequence[Message], seconds: float) -> list[Message]:
-    """Return the messages of timers. A job that was left in a store is done once, but a timer comes in each half."""
-    early = {(message.label, message.statement) for message in messages if message.time_s < seconds / 2}
-    late = {(message.label, message.statement) for message in messages if message.time_s >= seconds / 2}
-    recurring = early & late
-    return [message for message in messages if (message.label, message.statement) in recurring]

@@ -14,9 +14,7 @@ from crosswind.harness.explore.judgement.experiments import (
     Wait,
     Watch,
 )
-from crosswind.harness.explore.judgement.messages import may_have_written, ticks_in
 from crosswind.harness.explore.judgement.model.waits import POLL_S, is_over
-from crosswind.harness.explore.running.background import statement_of
 from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.state import Stores
@@ -78,8 +76,7 @@ def idle(experiment: Idle, cluster: Cluster, stores: Stores) -> Observation:
         time.sleep(IDLE_S / _IDLE_LOOKS)
         timeline.append(Moment(time.monotonic(), stores.read()))
     messages = tuple(cluster.traffic.read())
-    ticks = filter(may_have_written, ticks_in(messages, IDLE_S))
-    cluster.traffic.background.ticking |= set(map(statement_of, ticks))
+    cluster.traffic.background.note_idle(messages, IDLE_S)
     return Observation(experiment, state=timeline[-1].state, timeline=tuple(timeline), messages=messages)
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from crosswind.harness.explore.judgement.actions import Action
 from crosswind.harness.explore.judgement.experiments import IDLE_S, Idle, Observation, Polling
-from crosswind.harness.explore.judgement.messages import ticks_in
 from crosswind.harness.explore.judgement.model.lessons import Cause, Excluded, Lesson, Sequences
+from crosswind.harness.explore.running.background import IdleTraffic
 from crosswind.harness.explore.state import Masks, Snapshot, View, differences
 from crosswind.harness.explore.state.noise import Noise, patterns_of
 from crosswind.reports.exploration.result import Message
@@ -56,4 +56,4 @@ class Background:
                 self.noise.add(patterns_of(change))
                 self.timed.add(patterns_of(change))
         self.labels |= {message.label for message in seen.messages}
-        self.idle += seen.messages if idle.is_first else ticks_in(seen.messages, IDLE_S)
+        self.idle += seen.messages if idle.is_first else IdleTraffic(seen.messages, IDLE_S).ticks
