@@ -320,6 +320,7 @@ class Run:
     calls:   the labels of the exchanges that the first action sent
     seconds: the longest time until a reply. work_s: the time from the start of the last action to its last change
     first:   of two actions, the run as it was before the second began
+    lasted_s: the time of its actions and of the waits after them
     """
 
     replies: tuple[Reply, ...]
@@ -329,6 +330,7 @@ class Run:
     seconds: float = 0.0
     work_s: float = 0.0
     first: Run | None = None
+    lasted_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

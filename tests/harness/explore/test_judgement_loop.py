@@ -118,6 +118,38 @@ def test_a_failure_is_repeated_in_its_whole_order_but_begins_anew_in_the_planned
     assert orders == ["A:1 B:1", "A:1 B:2 A:2", "A:1 B:2 A:2", "A:1 B:1"]
 
 
+class Ticking(Poll):
+    """A timer counts in another column of the row. A serial run takes as long as a watch of the idle application."""
+
+    now_s = reset_s = 0.0
+
+    def perform(self, experiment):
+        seen = replace(super().perform(experiment), began_s=self.now_s, polling=do.Polling(has_timers=True))
+        match experiment:
+            case do.Reset():
+                self.reset_s = self.now_s
+            case do.Send() | do.Ordered() | do.Idle():
+                self.now_s += do.IDLE_S / 2
+            case do.Wait():
+                while not is_over(experiment, self._now(seen)):
+                    self.now_s += 0.01
+        return self._now(seen)
+
+    def _now(self, seen):
+        row = {
+            "votes": seen.state[0].new["votes"] if seen.state else 0,
+            "age": int(self.now_s - self.reset_s),
+        }
+        state = (Change("polls", "1", {"votes": 0, "age": 0}, row),)
+        return replace(seen, ended_s=self.now_s, state=state, timeline=(Moment(seen.began_s, state),))
+
+
+@pytest.mark.parametrize(("total", "columns"), [(2, None), (1, ("votes",))], ids=["twin", "bug"])
+def test_a_timer_that_fires_equally_often_in_equally_long_controls_is_no_finding(total, columns):
+    finding = Ticking(votes(total)).settle().first.run.finding
+    assert (finding and finding.parts[0].columns) == columns
+
+
 def test_the_budget_ends_a_trial_whose_controls_keep_differing():
     numbers = count()
 

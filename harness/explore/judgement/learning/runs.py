@@ -54,6 +54,7 @@ def _extended(first: Run | None, sent: Observation, seen: Observation) -> Run:
         seconds=max(earlier.seconds, sent.seconds),
         work_s=seen.changed_s - sent.began_s,
         first=first,
+        lasted_s=earlier.lasted_s + seen.ended_s - sent.began_s,
     )
 
 

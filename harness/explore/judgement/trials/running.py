@@ -138,7 +138,9 @@ def _exposure_s(
     expected: Expected, log: Sequence[Observation], suspected: Sequence[Difference], seconds: float
 ) -> float:
     if any(timer.fits(found.fact) for timer in expected.habits.background.timed for found in suspected):
-        return max(seconds, IDLE_S)
+        # A timer fires equally often in runs that are equally long, so it shows only in a control that is longer.
+        shortest_s = min(run.lasted_s for run in expected.runs_of(expected.case.actions))
+        return max(seconds, shortest_s + IDLE_S)
     # A job that marks rows as done explains neither their number nor their other columns.
     has_come_late = any(
         found.table == table and (not columns or found.fact.key or set(columns) & set(found.columns))
