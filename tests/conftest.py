@@ -27,6 +27,11 @@ gc.set_threshold(50_000)
 # An exploration would end with a watch of 20 s. The tests of that watch set a time of their own.
 os.environ.setdefault("CROSSWIND_LATE_WATCH_S", "0")
 
+# readline, which pytest imports, exports COLUMNS behind the back of `os.environ`, and xdist's workers inherit it.
+# Commands would then wrap the lines that tests look for.
+os.environ.pop("COLUMNS", None)
+os.unsetenv("COLUMNS")
+
 
 @pytest.fixture(scope="session", autouse=True)
 def ctrl_c_is_heard() -> None:
