@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator import object_store
 from crosswind.clusters.orchestrator.docker import DockerCluster
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.plan import Plan
@@ -88,7 +89,8 @@ def test_an_absent_engine_is_one_line_that_says_what_to_do() -> None:
 def test_the_local_cluster_never_asks_for_an_engine(cluster: tuple[str, ...]) -> None:
     code, lines = without_engine("-m", "nemesis", *cluster)
     assert code == 0
-    assert sum("-local-s" in line for line in lines) == 9
+    run_count = 10 if object_store.is_usable() else 9  # The run of jobs needs an object store.
+    assert sum("-local-s" in line for line in lines) == run_count
 
 
 @pytest.mark.slow
