@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from random import Random
@@ -11,6 +10,7 @@ from typing import Any
 
 from crosswind.checkers.jobs.records import ENDED, STATES, Attempt, Submission
 from crosswind.system.interface import Fail
+from crosswind.system.wall_time import monotonic_ns_at
 from crosswind.workloads.answers import many, plain, wrong_shape
 from crosswind.workloads.workload import Drain, Operation, Reads, Value, Workload
 
@@ -303,4 +303,4 @@ def _time_ns(attempt: Mapping[str, Any], key: str) -> int | None:
         return int(attempt[f"{key}_ns"])
     if attempt.get(key) is None:
         return None
-    return int(attempt[key] * 1e9) - time.time_ns() + time.monotonic_ns()
+    return monotonic_ns_at(attempt[key])
