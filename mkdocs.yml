@@ -47,81 +47,85 @@ plugins:
             show_source: false
 nav:
   - README.md
-  - docs/choose.md
-  - Tutorials:
-      - docs/explore-compose.md
-      - docs/no-test-code.md
-      - docs/applications.md
-      - docs/races.md
-      - docs/your-system.md
-      - docs/jobs-workload.md
-      - docs/your-history.md
-      - docs/cluster.md
-      - docs/cluster-jobs.md
-  - How-to:
-      - docs/triage.md
-      - docs/first-run.md
-      - docs/ci.md
-      - docs/hunt.md
-      - docs/scripted-tests.md
-      - docs/extending.md
-      - docs/compose-files.md
-      - docs/hosts.md
-      - docs/ssh.md
-      - docs/running-systems.md
-      - docs/tls.md
-      - docs/upgrades.md
-      - docs/disk-calls.md
-      - docs/crash-points.md
-      - docs/power-loss.md
-      - docs/debug-log.md
-      - docs/node-logs.md
-      - docs/by-hand.md
-      - docs/dev-container.md
-  - Explanations:
-      - docs/report.md
-      - docs/verdicts.md
-      - docs/searches.md
-      - docs/rules.md
-      - docs/network-faults.md
-      - docs/recordings.md
-      - docs/stores.md
-      - docs/controls.md
-      - docs/confinement.md
-      - docs/alternatives.md
-      - docs/found.md
-      - docs/benchmarks/README.md
+  - Start:
+      - docs/start/choose.md
+      - docs/start/report.md
+      - docs/start/verdicts.md
+      - docs/start/dev-container.md
+      - docs/start/alternatives.md
+  - The orchestrator:
+      - docs/orchestrator/orchestrator.md
+      - docs/orchestrator/cluster.md
+      - docs/orchestrator/cluster-jobs.md
+      - docs/orchestrator/writing-jobs.md
+      - docs/orchestrator/containers.md
+      - docs/orchestrator/simulator.md
+      - docs/orchestrator/requirements.md
+  - Your database:
+      - docs/database/your-system.md
+      - docs/database/hunt.md
+      - docs/database/extending.md
+      - docs/database/sql.md
+      - docs/database/logs.md
+      - docs/database/jobs-workload.md
+      - docs/database/power-loss.md
+      - docs/database/crash-points.md
+      - docs/database/upgrades.md
+      - docs/database/node-logs.md
+      - docs/database/hosts.md
+      - docs/database/compose-files.md
+      - docs/database/ssh.md
+      - docs/database/running-systems.md
+      - docs/database/by-hand.md
+  - Your application:
+      - docs/application/no-test-code.md
+      - docs/application/explore-compose.md
+      - docs/application/first-run.md
+      - docs/application/triage.md
+      - docs/application/ci.md
+      - docs/application/applications.md
+      - docs/application/races.md
+      - docs/application/scripted-tests.md
+      - docs/application/disk-calls.md
+      - docs/application/tls.md
+  - Histories:
+      - docs/histories/your-history.md
+  - Troubleshooting:
+      - docs/troubleshooting/debug-log.md
   - Reference:
-      - docs/reference.md
+      - docs/reference/reference.md
       - api.md
-      - Applications:
-          - docs/app-toml.md
-          - docs/explore.md
-          - docs/orders.md
-          - docs/roles.md
-          - docs/protocols.md
       - Databases and queues:
-          - docs/runs.md
-          - docs/system-class.md
-          - docs/workloads.md
-          - docs/sql.md
-          - docs/logs.md
-          - docs/faults.md
-          - docs/schedules.md
-          - docs/systems.md
+          - docs/reference/runs.md
+          - docs/reference/system-class.md
+          - docs/reference/workloads.md
+          - docs/reference/faults.md
+          - docs/reference/schedules.md
+          - docs/reference/systems.md
+      - Applications:
+          - docs/reference/app-toml.md
+          - docs/reference/explore.md
+          - docs/reference/rules.md
+          - docs/reference/recordings.md
+          - docs/reference/stores.md
+          - docs/reference/confinement.md
+          - docs/reference/orders.md
+          - docs/reference/roles.md
+          - docs/reference/protocols.md
       - Histories:
-          - docs/judging.md
-          - docs/history-files.md
+          - docs/reference/judging.md
+          - docs/reference/history-files.md
       - The orchestrator:
-          - docs/orchestrator.md
-          - docs/cluster-reference.md
-          - docs/scheduler.md
-          - docs/writing-jobs.md
-          - docs/simulator.md
-          - docs/containers.md
-          - docs/requirements.md
-          - docs/event-log.md
+          - docs/reference/cluster-reference.md
+          - docs/reference/event-log.md
       - CHANGELOG.md
+  - Findings: docs/found/found.md
+  - Benchmarks: docs/benchmarks/README.md
+  - Internals:
+      - docs/internals/searches.md
+      - docs/internals/controls.md
+      - docs/internals/network-faults.md
+      - docs/internals/scheduler.md
       - ARCHITECTURE.md
       - CONTRIBUTING.md
 exclude_docs: "!.env.example"

@@ -1,4 +1,4 @@
-# Linux with Python and Redis, for running Crosswind on macOS and Windows. See docs/dev-container.md.
+# Linux with Python and Redis, for running Crosswind on macOS and Windows. See docs/start/dev-container.md.
 # BASE_IMAGE is any image of Debian 12 or newer.
 ARG BASE_IMAGE=debian:bookworm-slim
 FROM ${BASE_IMAGE}

@@ -106,7 +106,7 @@ class History:
         unknown = [op for op in history.ops if op.type == "info"]
 
     ops:          sorted by (time_ns, invocations first, index); a list, or for a long file a Table
-    events:       each node's event log, one list a boot, in order of boots (docs/event-log.md)
+    events:       each node's event log, one list a boot, in order of boots (docs/reference/event-log.md)
     observations: what nodes answered to Status, in order of time: time_ns, node, boot, term, role, leader,
                   commit_index, applied_index, last_log_index
     worker_states: the leader's view of the workers, in order of time: time_ns, node, workers: {id: status}

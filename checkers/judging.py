@@ -6,7 +6,7 @@
     verdict = judge(read_history("history.edn"), "cas-register", budget_s=10)
     verdict.valid  # Validity.YES, NO, UNKNOWN or VACUOUS
 
-docs/judging.md describes the other fields of a verdict.
+docs/reference/judging.md describes the other fields of a verdict.
 
 To check your own data type, define a `Model`: an initial state, and a step function that returns the next state.
 

@@ -47,7 +47,7 @@ class Recording:
     def __call__(self, f: str, value: Any = None) -> Iterator[Answer]:
         """Record the `with` block as one operation of this thread or task.
 
-        f, value: the operation's name and argument, in the form that the model expects (see docs/judging.md)
+        f, value: the operation's name and argument, in the form that the model expects (see docs/reference/judging.md)
         """
         client = _client()
         answer = Answer(value)

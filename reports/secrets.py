@@ -1,7 +1,8 @@
 """The one rule that hides passwords and tokens in pages and on the terminal.
 
 Secrets must be hidden before a text is truncated or wrapped, since a part of a secret cannot be recognized.
-So reports/words.py calls `hide` for every text that it shows or shortens. docs/ci.md states the rule for users.
+So reports/words.py calls `hide` for every text that it shows or shortens.
+docs/application/ci.md states the rule for users.
 """
 
 from __future__ import annotations

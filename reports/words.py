@@ -321,7 +321,7 @@ def describe_nemesis(op: Op, *, leaders: bool = True) -> str:
 
 
 def describe_event(event: dict[str, Any]) -> str:
-    """Describe an event of a node's log (docs/event-log.md), such as "voted for cp-aws-1 in term 3"."""
+    """Describe an event of a node's log (docs/reference/event-log.md), such as "voted for cp-aws-1 in term 3"."""
     try:
         return shorten(_SENTENCES[event["event"]](event))
     except (KeyError, TypeError, ValueError, IndexError):

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import re
+import tomllib
 from pathlib import Path
 from textwrap import dedent
 from typing import Any
@@ -21,6 +23,15 @@ _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +", re.MULTILINE)
 _EXAMPLE = re.compile(r"(?<=\n\n)((?: {4}.*\n\n?)+)")
 # On a phone, the theme would break a name in a table at any letter. Without that, the table scrolls.
 _STYLE = ".md-typeset td code { word-break: normal; }\n"
+# The script keeps the "#section" of the address. A browser without scripts follows the refresh.
+_REDIRECT = """\
+<!doctype html>
+<meta charset="utf-8">
+<title>This page has moved</title>
+<script>location.replace("{address}" + location.hash)</script>
+<noscript><meta http-equiv="refresh" content="0; url={address}"></noscript>
+<a href="{address}">This page has moved.</a>
+"""
 # The API reference has the exported names in this order.
 TASKS = {
     "Explore an application": "explore Rules Exploration ExplorationFailed IncompleteExploration Command new_key",
@@ -46,8 +57,26 @@ def api_page() -> str:
     return "\n\n".join(lines) + "\n"
 
 
+def redirects() -> dict[str, str]:
+    """Return the HTML for each old address of the site. Raises ValueError if one would lead to no page."""
+    moves = tomllib.loads((ROOT / "docs/redirects.toml").read_text(encoding="utf-8"))
+    pages = {}
+    for old_page, new_page in moves.items():
+        if not (ROOT / "docs" / new_page).is_file():
+            raise ValueError(f"docs/redirects.toml leads from {old_page} to {new_page}, which does not exist")
+        old_address = _address(old_page)
+        link = posixpath.relpath(_address(new_page), posixpath.dirname(old_address))
+        pages[old_address] = _REDIRECT.format(address=link)
+    return pages
+
+
+def _address(page: str) -> str:
+    """Return where the site has a page of docs/."""
+    return File(f"docs/{page}", src_dir=None, dest_dir="", use_directory_urls=False).dest_uri
+
+
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Return the theme's files, the pages, the files that they link to, and the API reference."""
+    """Return the theme's files, the pages, the files that they link to, the API reference and the redirects."""
     pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
     # Collect the targets of Markdown links "](path)" that are not URLs, without their "#anchor".
     linked_paths = {
@@ -60,7 +89,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         for path in sorted({*pages, *filter(Path.is_file, linked_paths)})
     ]
     theme_files = [file for file in files if file.src_dir != config.docs_dir]
-    generated_texts = {"api.md": api_page(), "site.css": _STYLE}
+    generated_texts = {"api.md": api_page(), "site.css": _STYLE, **redirects()}
     return Files(
         [
             *theme_files,

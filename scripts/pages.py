@@ -8,7 +8,7 @@ A finding is a page docs/found/NAME.md. Its title is "SYSTEM VERSION: what broke
 <!-- KIND: FAULTS -->. --add begins such a page for a run that failed, and saves what the verdict rests on in
 docs/found/NAME/.
 
-    python scripts/pages.py --picture nats-power-loss                # draws docs/report.png, with chromium
+    python scripts/pages.py --picture nats-power-loss                # draws docs/start/report.png, with chromium
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ FOUND_INTRO = """\
 # Found with Crosswind
 
 <!-- Written by scripts/pages.py from docs/found. -->
-These are real systems, each tested on one machine. [Runs and hunts](benchmarks/systems.md) also lists what passed.
+These are real systems, each tested on one machine. [Runs and hunts](../benchmarks/systems.md) also lists what passed.
 """
 FOUND_HEADINGS = {
     "bug": "## Bugs\n\nEach of these breaks a promise.",
@@ -181,7 +181,7 @@ def _indices(call: Call) -> frozenset[int]:
 
 def draw(name: str) -> Path:
     """Draw the top of a finding's report, as the README shows it."""
-    picture = DOCS / "report.png"
+    picture = DOCS / "start/report.png"
     with TemporaryDirectory() as scratch:
         page = Path(scratch, "report.html")
         page.write_text(render(replace(load(FOUND / name), verdicts=tuple(judge(load(FOUND / name))))))
@@ -194,11 +194,13 @@ def found_page() -> str:
     """Return the page, with a table for each kind of finding."""
     rows: dict[str, list[str]] = {kind: [] for kind in FOUND_HEADINGS}
     for page in FOUND.glob("*.md"):
+        if page.name == "found.md":
+            continue
         header = re.match(r"# (.+?): (.+)\n<!-- (\w+): (.+) -->\n", page.read_text(encoding="utf-8"))
         if not header or header[3] not in rows:
             raise ValueError(f"{page}: expected '# SYSTEM: what broke', and below it '<!-- bug: crash -->'")
         system, what_broke, kind, fault = header.groups()
-        rows[kind].append(f"| {system} | [{what_broke}](found/{page.name}) | {fault} |\n")
+        rows[kind].append(f"| {system} | [{what_broke}]({page.name}) | {fault} |\n")
 
     text = FOUND_INTRO
     for kind, heading in FOUND_HEADINGS.items():
@@ -237,7 +239,7 @@ def workloads_page() -> str:
         for name, workload in WORKLOADS.items()
     ]
     table = "| `--workload` | for | finds | a PASS means |\n|---|---|---|---|\n" + "".join(rows)
-    text = (DOCS / "workloads.md").read_text(encoding="utf-8")
+    text = (DOCS / "reference/workloads.md").read_text(encoding="utf-8")
     return re.sub(r"(^\|.*\n)+", lambda _: table, text, count=1, flags=re.MULTILINE)
 
 
@@ -264,7 +266,7 @@ def _support(backend: str, fault_name: str) -> str:
 
 def faults_page() -> str:
     """Return the page with its table of backends as it should be."""
-    text = (DOCS / "faults.md").read_text(encoding="utf-8")
+    text = (DOCS / "reference/faults.md").read_text(encoding="utf-8")
     return re.sub(
         r"^\| fault \| your.*?\n(?!\|)",
         lambda _: faults_table(),
@@ -295,14 +297,14 @@ def main() -> None:
 
 
 PAGES: dict[str, Callable[[], str]] = {
-    page.name: partial(page_with_tables, page)
-    for page in sorted(DOCS.glob("*.md"))
+    page.relative_to(DOCS).as_posix(): partial(page_with_tables, page)
+    for page in sorted(DOCS.rglob("*.md"))
     if MARKER.search(page.read_text(encoding="utf-8"))
 }
 PAGES |= {
-    "found.md": found_page,
-    "workloads.md": workloads_page,
-    "faults.md": faults_page,
+    "found/found.md": found_page,
+    "reference/workloads.md": workloads_page,
+    "reference/faults.md": faults_page,
 } | {
     f"found/{run.parent.name}.md": partial(finding_page, run.parent.name)
     for run in sorted(FOUND.glob("*/run.json"))

@@ -1,4 +1,6 @@
-"""Draw the README's pictures of a terminal, from real commands: docs/terminal.png, and the animation docs/explore.gif.
+"""Draw the README's pictures of a terminal, from real commands.
+
+They are docs/start/terminal.png, and the animation docs/application/explore.gif.
 
     python scripts/terminal_picture.py [NAME]
 
@@ -25,8 +27,11 @@ from PIL import Image, ImageDraw, ImageFont
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 # {picture: its commands, each with the exit code that it must have}
 PICTURES = {
-    "terminal.png": {"pytest --workload=append --nemesis=partition": 0},
-    "explore.gif": {"crosswind new app.toml": 0, "crosswind explore app.toml pay --faults=lose-reply": 1},
+    "start/terminal.png": {"pytest --workload=append --nemesis=partition": 0},
+    "application/explore.gif": {
+        "crosswind new app.toml": 0,
+        "crosswind explore app.toml pay --faults=lose-reply": 1,
+    },
 }
 COLUMNS = 126
 LINES = 40

@@ -4,7 +4,7 @@
     pytest --system=minio --workload=register --nemesis=partition,kill,pause    # objects are missing
     pytest --system=minio:IfMatch --workload=register --nemesis=none --keys=50  # a condition is ignored
 
-Both failures are bugs of RELEASE.2025-01-20; docs/found.md shows them.
+Both failures are bugs of RELEASE.2025-01-20; docs/found/found.md shows them.
 """
 
 from __future__ import annotations

@@ -48,7 +48,9 @@ def image():
 
 
 def test_the_application_guide_runs_without_privileges(image):
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "applications.md").read_text(), re.DOTALL)
+    blocks = re.findall(
+        r"```python\n(.*?)```", (ROOT / "docs/application/applications.md").read_text(), re.DOTALL
+    )
     with container(image) as name:
         assert docker("exec", name, "id", "-u") != "0"
         for file, text in zip(("tasks.py", "test_shop.py"), blocks, strict=False):

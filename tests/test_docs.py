@@ -23,8 +23,8 @@ from scripts.pages import PAGES
 
 ROOT = Path(__file__).parent.parent
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-RUNS = (ROOT / "docs" / "runs.md").read_text(encoding="utf-8")
-FAULTS = (ROOT / "docs" / "faults.md").read_text(encoding="utf-8")
+RUNS = (ROOT / "docs/reference/runs.md").read_text(encoding="utf-8")
+FAULTS = (ROOT / "docs/reference/faults.md").read_text(encoding="utf-8")
 
 
 def rows(page: str, heading: str) -> list[list[str]]:
@@ -34,14 +34,16 @@ def rows(page: str, heading: str) -> list[list[str]]:
 
 
 def test_every_fault_and_checker_has_a_row() -> None:
-    checkers = rows(RUNS, "Checkers") + rows((ROOT / "docs/orchestrator.md").read_text("utf-8"), "Checkers")
+    checkers = rows(RUNS, "Checkers") + rows(
+        (ROOT / "docs/orchestrator/orchestrator.md").read_text("utf-8"), "Checkers"
+    )
     assert sorted(row[0] for row in checkers) == sorted(f"`{name}`" for name in CHECKERS)
     listed = [row[0] for row in rows(FAULTS, "All faults")] + ["`none`", "`swarm`"]
     assert sorted(listed) == sorted(f"`{name}`" for name in NEMESES)
 
 
 def test_the_systems_that_are_described_are_listed() -> None:
-    page = (ROOT / "docs" / "systems.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/systems.md").read_text(encoding="utf-8")
     listed = rows(page, "Included systems")
     assert [row[0] for row in listed] == [f"`{name}`" for name in SYSTEMS]
     assert all(
@@ -81,7 +83,7 @@ def anchors(page):
 
 
 def test_links_lead_somewhere_and_every_page_has_one():
-    pages = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/benchmarks/*.md")}
+    pages = set(ROOT.glob("docs/**/*.md"))
     linked = set()
     broken = []
     for page in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")):
@@ -95,7 +97,7 @@ def test_links_lead_somewhere_and_every_page_has_one():
 
 
 def test_the_tests_that_show_the_requirements_exist():
-    page = (ROOT / "docs" / "requirements.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/orchestrator/requirements.md").read_text(encoding="utf-8")
     named = re.findall(r"`(tests/[\w/]+\.py)(?: -k (\w+))?`", page)
     assert named
     for file, keyword in named:
@@ -103,7 +105,7 @@ def test_the_tests_that_show_the_requirements_exist():
 
 
 def test_the_reference_has_every_command_and_public_name():
-    page = (ROOT / "docs" / "reference.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/reference.md").read_text(encoding="utf-8")
     names = [f"`crosswind {command.name}" for command in COMMANDS] + [
         f"`{name}" for name in crosswind.__all__
     ]
@@ -117,7 +119,11 @@ def test_the_track_record_is_of_the_bugs_there_are() -> None:
 
 
 def test_every_workload_is_listed_with_its_methods() -> None:
-    page = (ROOT / "docs/workloads.md").read_text(encoding="utf-8").partition("## The client's methods")[2]
+    page = (
+        (ROOT / "docs/reference/workloads.md")
+        .read_text(encoding="utf-8")
+        .partition("## The client's methods")[2]
+    )
     for name, workload in WORKLOADS.items():
         if not workload.needs:  # else only the orchestrator has it
             (row,) = re.findall(rf"^\| `{name}` \| (.*) \|$", page, re.MULTILINE)

@@ -1,4 +1,4 @@
-"""docs/cluster-reference.md lists exactly the commands, routes, services, metrics and variables that there are."""
+"""docs/reference/cluster-reference.md lists exactly our commands, routes, services, metrics and variables."""
 
 import argparse
 import re
@@ -16,7 +16,7 @@ from crosswind.system.orchestrator.worker.config import from_environment
 from tests.test_docs import rows
 
 ROOT = Path(__file__).parent.parent
-PAGE = (ROOT / "docs" / "cluster-reference.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/cluster-reference.md").read_text(encoding="utf-8")
 
 
 def first_words(heading):

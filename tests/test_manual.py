@@ -16,15 +16,15 @@ ROOT = Path(__file__).parents[1]
 HUNT = "0 or 1"
 PAGES = {
     "README.md": [0, 0, 0, 1, 1, 0, 0, HUNT, 1],
-    "docs/applications.md": [1],
-    "docs/jobs-workload.md": [1, 0, 0],
-    "docs/no-test-code.md": [0, 1, 1, 0, 1],
-    "docs/races.md": [1, 0],
-    "docs/your-history.md": [1],
-    "docs/your-system.md": [1, 0, 0, 0],
+    "docs/application/applications.md": [1],
+    "docs/database/jobs-workload.md": [1, 0, 0],
+    "docs/application/no-test-code.md": [0, 1, 1, 0, 1],
+    "docs/application/races.md": [1, 0],
+    "docs/histories/your-history.md": [1],
+    "docs/database/your-system.md": [1, 0, 0, 0],
 }
 # The README runs the first commands of no-test-code.md too.
-LONG_PAGES = ["docs/jobs-workload.md", "docs/no-test-code.md"]
+LONG_PAGES = ["docs/database/jobs-workload.md", "docs/application/no-test-code.md"]
 # These need a clone, Docker or a person. The stages `cluster`, `containers` and `slow` run them.
 ELSEWHERE = re.compile(r"^(make|echo) |compose\.yml|--record")
 BLOCK = re.compile(

@@ -75,7 +75,7 @@ class Workload(Protocol):
 
     Each workload has a file in this package and a line in workloads.WORKLOADS. One object serves one run.
 
-    use, finds, proves: texts for docs/workloads.md: the workload's purpose, the bugs it finds, and what a pass means
+    use, finds, proves: texts for docs/reference/workloads.md: its purpose, the bugs it finds, and what a pass means
     methods:  the methods that a system's client must have for this workload
     optional: methods that are used only if the client has them
     answers:  the methods whose return value is used

@@ -1,7 +1,7 @@
 """Rebuilds the committed log from the entries that nodes applied, and replays that log.
 
 The replay is a second, independent implementation of the system's state machine
-(docs/event-log.md: outcomes; Ongaro's thesis, §6.3: sessions).
+(docs/reference/event-log.md: outcomes; Ongaro's thesis, §6.3: sessions).
 """
 
 from __future__ import annotations

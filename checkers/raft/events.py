@@ -1,4 +1,4 @@
-"""Reads the nodes' event logs (docs/event-log.md) from disk, and finds gaps in them."""
+"""Reads the nodes' event logs (docs/reference/event-log.md) from disk, and finds gaps in them."""
 
 from __future__ import annotations
 

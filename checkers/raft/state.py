@@ -1,6 +1,6 @@
 """A reference state machine, whose state is compared with the state that nodes report.
 
-It does not use the system's code. It was written from docs/event-log.md and the format of snapshots.
+It does not use the system's code. It was written from docs/reference/event-log.md and the format of snapshots.
 It has no model of the scheduler. What jobs add to a state is only compared between nodes, and the checker `jobs`
 judges what clients saw of it.
 """

@@ -142,7 +142,7 @@ class Watchdog:
         self._timeouts: Counter[int] = Counter()  # how often each election timeout was drawn
 
     def note(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None:
-        """Check one event that a node has written to its event log (docs/event-log.md)."""
+        """Check one event that a node has written to its event log (docs/reference/event-log.md)."""
         self.steps += 1
         self._events.check(node, time_ns, event, fields)
 

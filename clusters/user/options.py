@@ -19,7 +19,7 @@ TIMEOUT_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The options of a system, as listed in docs/system-class.md. None means that an option is not set."""
+    """The options of a system, as listed in docs/reference/system-class.md. None means that an option is not set."""
 
     failover_s: float | None
     start_s: float | None

@@ -1,4 +1,4 @@
-"""A help desk with bugs of each rank. docs/triage.md reads its findings."""
+"""A help desk with bugs of each rank. docs/application/triage.md reads its findings."""
 
 import os
 from contextlib import closing

@@ -1,4 +1,7 @@
-"""Scripted tests, which control a running system and inject faults with `with` blocks (docs/scripted-tests.md)."""
+"""Scripted tests, which control a running system and inject faults with `with` blocks.
+
+See docs/application/scripted-tests.md.
+"""
 
 from crosswind.harness.scripted.app import App, start
 from crosswind.harness.scripted.at_exchange import AT_EXCHANGE, Seen

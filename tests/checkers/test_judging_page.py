@@ -20,7 +20,10 @@ from crosswind.harness.recording import Recording
 from crosswind.system.interface import Fail
 
 ROOT = Path(__file__).parents[2]
-PAGE = "".join((ROOT / "docs" / it).read_text(encoding="utf-8") for it in ("your-history.md", "judging.md"))
+PAGE = "".join(
+    (ROOT / "docs" / it).read_text(encoding="utf-8")
+    for it in ("histories/your-history.md", "reference/judging.md")
+)
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 
 

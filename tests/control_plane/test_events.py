@@ -1,4 +1,4 @@
-"""The event log is what docs/event-log.md says it is."""
+"""The event log is what docs/reference/event-log.md says it is."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from crosswind.system.orchestrator.control_plane.events import EventFile
 
-DOCUMENT = Path(__file__).parents[2] / "docs" / "event-log.md"
+DOCUMENT = Path(__file__).parents[2] / "docs/reference/event-log.md"
 
 
 def documented() -> tuple[list[str], dict[str, list[str]]]:

@@ -1,4 +1,4 @@
-"""Reproduces the findings on applications in docs/found.md. A test that fails is a finding.
+"""Reproduces the findings on applications in docs/found/found.md. A test that fails is a finding.
 
 pip install dramatiq rq dbos DBUtils taskiq==0.12.1 taskiq-redis==1.2.2
 pytest -n 0 -s tests/findings/findings.py -k dramatiq

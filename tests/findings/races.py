@@ -1,4 +1,4 @@
-"""Finds the races of docs/found.md and examples/races, and repeats each ten times. No twin may raise an alarm.
+"""Finds the races of docs/found/found.md and examples/races, and repeats each ten times. No twin may raise an alarm.
 
 pip install 'django<5.3' django-oauth-toolkit==3.4.2 django-oscar==4.2.1 django-treebeard==7.0.3 django-mptt==0.23.1
 pip install django-constance==4.5.0 django-hierarkey==2.0.2 djangorestframework asyncpg rq==1.10.1

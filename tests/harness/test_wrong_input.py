@@ -50,7 +50,7 @@ def test_a_program_says_what_it_expected(arguments):
 def test_no_remedy_asks_an_index_for_crosswind():
     """Crosswind is in no index, so that command would fail, or install another project of this name."""
     files = [
-        *ROOT.glob("docs/*.md"),
+        *ROOT.glob("docs/**/*.md"),
         *ROOT.glob("system/**/*.py"),
         *ROOT.glob("clusters/**/*.py"),
         *ROOT.glob("harness/**/*.py"),
@@ -108,7 +108,9 @@ def test_a_switch_of_a_step_is_off_by_default(nemesis, switch):
 
 
 def test_the_docs_name_every_option_of_a_step():
-    pages = "".join((ROOT / "docs" / page).read_text() for page in ("schedules.md", "crash-points.md"))
+    pages = "".join(
+        (ROOT / "docs" / page).read_text() for page in ("reference/schedules.md", "database/crash-points.md")
+    )
     assert not {name for nemesis in NEMESES.values() for name in nemesis.options if f"`{name}`" not in pages}
 
 

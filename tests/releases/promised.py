@@ -1,4 +1,4 @@
-"""Lists what docs/reference.md promises to keep, for the Crosswind that this Python imports.
+"""Lists what docs/reference/reference.md promises to keep, for the Crosswind that this Python imports.
 
 With a release's Python, `python tests/releases/promised.py | xz > RELEASE.promised.xz` pins it.
 """

@@ -84,7 +84,7 @@ def _boot(term: int, last_index: int) -> dict[str, Any]:
     return {"event": "boot", **said, "last_index": last_index, "last_term": term}
 
 
-# (time, node, boot, event and its fields), as docs/event-log.md has them
+# (time, node, boot, event and its fields), as docs/reference/event-log.md has them
 _EVENTS: tuple[tuple[float, str, int, dict[str, Any]], ...] = (
     *((0.4 + 0.05 * i, node, 1, _boot(0, 0)) for i, node in enumerate(NODES)),
     (0.88, "cp-aws-1", 1, {"event": "term", "term": 1}),

@@ -77,7 +77,7 @@ def test_real_processes_find_the_bug(mutant, tmp_path):
 def test_the_command_and_the_manual_list_the_bugs(capsys):
     assert main(["mutants", "--list", "--of", "scheduler"]) == 0
     assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == list(JOB_MUTANTS)
-    page = (Path(__file__).parents[2] / "docs" / "simulator.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/orchestrator/simulator.md").read_text()
     rows = re.findall(r"^\| (J\d\d) \| `(.*?)` \| (.*?) \|", page, re.MULTILINE)
     assert rows == [(mutant.id, mutant.name, mutant.summary) for mutant in JOB_MUTANTS.values()]
 

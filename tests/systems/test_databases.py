@@ -1,4 +1,4 @@
-"""The included databases fail where docs/found.md says so, and pass with their safe settings."""
+"""The included databases fail where docs/found/found.md says so, and pass with their safe settings."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Every fault that docs/faults.md promises takes effect, is proven and ends, in every way to run a system."""
+"""Every fault that docs/reference/faults.md promises takes effect, is proven and ends, in every way to run a system."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real systems under faults, with what is known of them. docs/found.md explains each no."""
+"""Real systems under faults, with what is known of them. docs/found/found.md explains each no."""
 
 from __future__ import annotations
 

@@ -66,7 +66,9 @@ def test_only_upgrade_is_refused_for_wrong_versions(attributes, said):
 
 @pytest.mark.long
 @pytest.mark.systems
-@pytest.mark.skipif(not shutil.which(PREVIOUS), reason=f"{PREVIOUS} is not on the PATH; see docs/upgrades.md")
+@pytest.mark.skipif(
+    not shutil.which(PREVIOUS), reason=f"{PREVIOUS} is not on the PATH; see docs/database/upgrades.md"
+)
 @pytest.mark.parametrize("seed", [1, 2])
 def test_etcd_keeps_its_lists_through_an_upgrade_with_partitions(seed, tmp_path):
     result = run_plan(Plan("append", ("upgrade", "partition"), seed, system="etcd"), tmp_path)

@@ -107,7 +107,7 @@ def test_objects_of_a_real_store(s3_server: str) -> None:
 @pytest.mark.usefixtures("aws_credentials")
 @pytest.mark.slow
 def test_a_missing_object_is_not_replaced_but_by_minio_before_its_fix(s3_server: str) -> None:
-    """The worker passes on what the store did, also if that was wrong (docs/containers.md)."""
+    """The worker passes on what the store did, also if that was wrong (docs/orchestrator/containers.md)."""
     with closing(HTTPConnection(s3_server.removeprefix("http://"))) as connection:
         connection.request("GET", "/")
         is_minio = connection.getresponse().getheader("Server") == "MinIO"

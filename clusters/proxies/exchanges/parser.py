@@ -1,4 +1,4 @@
-"""The interface of built-in and user-defined parsers. docs/protocols.md describes how to write a parser."""
+"""The interface of built-in and user-defined parsers. docs/reference/protocols.md describes how to write a parser."""
 
 from __future__ import annotations
 

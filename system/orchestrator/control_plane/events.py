@@ -1,4 +1,4 @@
-"""The event log: a node's record of what it did, for Raft's checkers (docs/event-log.md)."""
+"""The event log: a node's record of what it did, for Raft's checkers (docs/reference/event-log.md)."""
 
 from __future__ import annotations
 

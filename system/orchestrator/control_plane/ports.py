@@ -45,7 +45,7 @@ class Reporter(Protocol):
 
 class EventLog(Protocol):
     def write(self, event: str, **fields: Any) -> None:
-        """Add an event (docs/event-log.md). The log adds the fields `v`, `node`, `boot`, `seq` and `time_ns`.
+        """Add an event (docs/reference/event-log.md). The log adds the fields `v`, `node`, `boot`, `seq` and `time_ns`.
         To a `boot` event it also adds `pid`, `cluster` and `shares_silence`. The replica does not know these values.
         """
 

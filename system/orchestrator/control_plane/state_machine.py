@@ -19,7 +19,7 @@ class Applied:
     """The result of applying an entry.
 
     index:   the entry's log index
-    outcome: as in docs/event-log.md
+    outcome: as in docs/reference/event-log.md
     result:  the answer for the client; a duplicate gets the first answer again
     """
 

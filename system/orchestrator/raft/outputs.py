@@ -41,7 +41,7 @@ class Install:
 
 @dataclass(slots=True)
 class Event:
-    """A line for the event log (docs/event-log.md).
+    """A line for the event log (docs/reference/event-log.md).
     It may be written once every record up to the sequence number `after` is durable.
     """
 

@@ -194,7 +194,7 @@ def test_only_the_operations_of_a_log_need_to_be_utf_8(read):
 
 
 def test_the_page_lists_every_format_and_its_examples_agree(read):
-    page = (Path(__file__).parents[3] / "docs" / "history-files.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[3] / "docs/reference/history-files.md").read_text(encoding="utf-8")
     assert set(re.findall(r"^\| `(\S+)`", page.split("\n## ")[1], re.MULTILINE)) == set(FORMATS)
     one, other = map(read, re.findall(r"```(?:json|csv)\n(.*?)```", page, re.DOTALL))
     assert one.ops == other.ops

@@ -105,7 +105,7 @@ def test_an_anomaly_breaks_just_the_models_that_the_table_says(
     assert kind in kinds(lists(bad, ruled_out([kind])[0]))
 
 
-PAGE = Path(__file__).parents[3] / "docs" / "judging.md"
+PAGE = Path(__file__).parents[3] / "docs/reference/judging.md"
 
 
 def test_the_page_shows_the_table_of_anomalies() -> None:

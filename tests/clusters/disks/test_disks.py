@@ -448,8 +448,8 @@ def test_a_killed_disk_of_another_user_is_left_alone(tmp_path: Path, monkeypatch
 
 
 def test_the_example_of_the_page(tmp_path: Path) -> None:
-    """docs/power-loss.md: the test passes, and fails for a program that does not sync."""
-    page = (Path(__file__).parents[3] / "docs/power-loss.md").read_text(encoding="utf-8")
+    """docs/database/power-loss.md: the test passes, and fails for a program that does not sync."""
+    page = (Path(__file__).parents[3] / "docs/database/power-loss.md").read_text(encoding="utf-8")
     (example,) = re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     for text, holds in ((example, True), (example.replace("sync log;", ""), False)):
         names: dict[str, Any] = {}

@@ -15,7 +15,7 @@ from crosswind.clusters.proxies.exchanges import Watcher
 from crosswind.clusters.proxies.exchanges.packing import pack
 from tests.clusters.proxies.protocols.talks import TALKS, labels, replies, watch
 
-MANUAL = (Path(__file__).parents[3] / "docs" / "protocols.md").read_text()
+MANUAL = (Path(__file__).parents[3] / "docs/reference/protocols.md").read_text()
 COUNTER = """
 import socketserver, sys
 

@@ -1,4 +1,4 @@
-"""The commands of docs/cluster.md do what the page says, on the cluster of `make sim-up`."""
+"""The commands of docs/orchestrator/cluster.md do what the page says, on the cluster of `make sim-up`."""
 
 import re
 from pathlib import Path
@@ -35,7 +35,7 @@ def no_cluster():
 def test_every_command_of_the_tutorial(tmp_path, monkeypatch):
     # A user's local cluster would come before the containers.
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    page = (ROOT / "docs" / "cluster.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/orchestrator/cluster.md").read_text(encoding="utf-8")
     outputs = {}
     for command, shown in re.findall(r"^\$ (.*)\n((?:(?!\$ |```).*\n)*)", page, re.MULTILINE):
         if command in SETUP:

@@ -66,7 +66,7 @@ def test_celery_loses_a_job(tmp_path):
 
 @pytest.mark.long
 def test_the_help_desk_has_the_first_screen_of_the_manual(tmp_path):
-    page = (EXAMPLES.parent / "docs/triage.md").read_text(encoding="utf-8")
+    page = (EXAMPLES.parent / "docs/application/triage.md").read_text(encoding="utf-8")
     command, shown = re.search(r"^\$ (.*)\n…\n((?s:.*?))    Repeat", page, re.MULTILINE).groups()
     shutil.copytree(EXAMPLES / "helpdesk", tmp_path, dirs_exist_ok=True)
     code, output = run(f"COLUMNS=110 {command}", tmp_path)

@@ -17,7 +17,7 @@ from tests.harness.explore.appfile.test_recorder import NOTES
 from tests.reports.page.browser import find_browser
 
 ROOT = Path(__file__).parents[4]
-GUIDE = (ROOT / "docs/no-test-code.md").read_text(encoding="utf-8")
+GUIDE = (ROOT / "docs/application/no-test-code.md").read_text(encoding="utf-8")
 ENV = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT)}
 
 
