@@ -336,7 +336,6 @@ class Described(ABC):
         return UserClient(
             self.description.Client,
             self._client_nodes(),
-            self._calls,
             first=pinned or self._serving_leader() or self._random.choice(self.layout.served),
             turn=(lambda refused: refused) if pinned else self._next_node,
             options=self.options,

@@ -6,7 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from crosswind.checkers.history import History
-from crosswind.clusters.user.clients.client import Calls, UserClient
+from crosswind.clusters.user.clients.client import UserClient
 from crosswind.clusters.user.clients.routes import ClientRoutes
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.recorder import Recorder
@@ -40,14 +40,13 @@ def run(workload, client, *, seed=1, seconds=3.0, catch_up_s=3.0, before_the_end
             """Tell Crosswind to call the methods in the event loop."""
 
     options = SimpleNamespace(uncertain=(), failed=(), timeout_s=2, timeout_of=lambda _: 2)
-    calls = Calls()
     routes = ClientRoutes(NODES)
     clients = SimpleNamespace(
         has_sessions=False,
         blocking=False,
         sites=lambda _: {name: name for name in NODES},
         make=lambda slot, _: UserClient(
-            Client, NODES, calls, first=slot.pinned or "a", turn=str, options=options, routes=routes
+            Client, NODES, first=slot.pinned or "a", turn=str, options=options, routes=routes
         ),
     )
 

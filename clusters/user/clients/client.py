@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import http.client
 import inspect
@@ -16,8 +15,9 @@ from random import Random
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.user.clients.connection import Connection, call_for_future, new_connection
 from crosswind.clusters.user.clients.routes import GIVEN, ClientRoutes
-from crosswind.clusters.user.clients.threads import IN_THREAD, Blocking, Overdue
+from crosswind.clusters.user.clients.threads import Overdue
 from crosswind.clusters.user.options import Options
 from crosswind.system.error_texts import NO_CONNECTION
 from crosswind.system.interface import Fail, Node
@@ -25,7 +25,7 @@ from crosswind.system.sql.connection import UnsupportedSqlError
 
 # After these errors the outcome of an operation is unknown. HTTPException comes from a server that ends in mid-answer.
 UNCERTAIN: tuple[type[Exception], ...] = (OSError, EOFError, TimeoutError, http.client.HTTPException)
-# Enough for every client of a run and for those that still wait for an answer after their timeout.
+# Enough for the system's methods, including those that still wait for an answer after their timeout.
 THREADS = 1000
 
 
@@ -46,19 +46,10 @@ class Calls:
         return await result if inspect.iscoroutine(result) else result
 
     def in_thread(self, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
-        return self._threads.submit(
-            contextvars.copy_context().run, _call_without_stop_iteration, function, *arguments
-        )
+        return self._threads.submit(contextvars.copy_context().run, call_for_future, function, *arguments)
 
     def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
-
-
-def _call_without_stop_iteration(function: Callable[..., Any], *arguments: Any) -> Any:
-    try:
-        return function(*arguments)
-    except StopIteration as error:  # a future cannot carry it, and would never be done
-        raise RuntimeError("StopIteration").with_traceback(error.__traceback__) from None
 
 
 def is_async(client: type[Any]) -> bool:
@@ -85,7 +76,6 @@ class UserClient:
         self,
         make: type[Any],
         nodes: Mapping[str, Node],
-        calls: Calls,
         *,
         first: str,
         turn: Callable[[str], str],
@@ -101,17 +91,15 @@ class UserClient:
         self.uncertain = (*UNCERTAIN, *options.uncertain)
         self._factory: Callable[..., Any] = make
         self._nodes = nodes
-        self._calls = calls
         self._assigned_node = first
         self._next_node = turn
         self._options = options
         self._routes = routes
         self._last_node = first
         self._client: Any = None
-        self._last_call: Future[Any] | None = None
+        self._connection: Connection | None = None
         self._is_async = is_async(make)
         self._extra_s = 0.0
-        self._deadline_s = 0.0
         # (generator of seeds, variations); see `use_sql`
         self._sql: tuple[Random, Collection[str]] | None = None
         self.statements: list[str] = []
@@ -157,6 +145,9 @@ class UserClient:
             try:
                 return await self._operate(name, arguments)
             except Overdue:
+                # The client's thread may still be in the call, so the next operation needs a new client.
+                self._last_node = self.node
+                await self.close()
                 raise TimeoutError from None
             finally:
                 GIVEN.reset(token)
@@ -170,7 +161,8 @@ class UserClient:
             if self._sql is not None:
                 client.statements = self.statements  # The SQL client appends what it sends to this list.
             timeout_s = self._options.timeout_of(name) + self._extra_s
-            return await self._call_within(timeout_s, getattr(client, name), *arguments)
+            assert self._connection is not None
+            return await self._connection.call(timeout_s, getattr(client, name), *arguments)
         except UnsupportedSqlError as error:
             raise ClusterError(str(error)) from None
         except ClusterError:  # never a refusal, whatever `failed` lists
@@ -207,24 +199,23 @@ class UserClient:
         started_s = time.monotonic()
         node = self._nodes[self._assigned_node]
         nodes = self._routes.nodes()
-        # This future gets the client even if the constructor returns after the timeout, so that it can be closed.
-        constructed: Future[Any] = Future()
+        connection = new_connection(is_async=self._is_async)
+        self._connection = connection
 
         def construct() -> Any:
             client = self._factory(node, nodes)
-            constructed.set_result(client)
+            if not self._is_async:  # Even a client that comes after the timeout must be closed.
+                connection.client = client
             if self._sql is not None:
                 seeds, variations = self._sql
                 client.vary(seeds.getrandbits(63), variations)
             return client
 
         try:
-            self._client = await self._call_within(timeout_s, construct)
+            self._client = await connection.call(timeout_s, construct)
+            connection.client = self._client
         except Overdue:
-            if not self._is_async:  # The constructor goes on in its thread. Close its client when it returns.
-                constructed.add_done_callback(
-                    lambda _: self._close_in_thread(lambda: constructed.result().close())
-                )
+            pass  # `_operate` closes the connection after the Fail below.
         except self.uncertain as error:
             raise Fail(f"{NO_CONNECTION} to {self._assigned_node}: {describe(error)}") from None
         else:
@@ -238,53 +229,13 @@ class UserClient:
             f"{NO_CONNECTION} to {self._assigned_node}: connecting took over timeout_s ({timeout_s:g} s)"
         )
 
-    async def _call_within(self, timeout_s: float, function: Callable[..., Any], *arguments: Any) -> Any:
-        """Call a function of the client. Raises Overdue after the timeout."""
-        if IN_THREAD.get():  # The watchdog of threads.py enforces the deadline.
-            self._deadline_s = time.monotonic() + timeout_s
-            return await self._call(function, *arguments)
-        try:
-            async with asyncio.timeout(timeout_s) as limit:
-                return await self._call(function, *arguments)
-        except TimeoutError:
-            if limit.expired():
-                raise Overdue from None
-            raise
-
-    async def _call(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        """Call a function of the client: on the event loop, in this coroutine's own thread, or in the pool."""
-        if self._is_async:
-            result = function(*arguments)
-            return await result if inspect.isawaitable(result) else result
-        if IN_THREAD.get():
-            call = Blocking(function, arguments, self._deadline_s)
-            try:
-                return await call
-            finally:
-                self._last_call = call.returned
-        self._last_call = self._calls.in_thread(function, *arguments)
-        return await asyncio.wrap_future(self._last_call)
-
     async def close(self) -> None:
         """Close the user's client, if it has a `close` method. The next operation connects again."""
-        client = self._client
+        connection = self._connection
+        self._connection = None
         self._client = None
-        close = getattr(client, "close", None)
-        if close is None:
-            return
-        if self._is_async:
-            with contextlib.suppress(Exception):
-                await self._call(close)
-        elif self._last_call is None:
-            self._close_in_thread(close)
-        else:
-            # Wait until the last operation has returned. If its descriptor were closed now, another connection
-            # could get the same number while the operation still uses it.
-            self._last_call.add_done_callback(lambda _: self._close_in_thread(close))
-
-    def _close_in_thread(self, close: Callable[[], Any]) -> None:
-        with contextlib.suppress(RuntimeError):  # the run has ended
-            self._calls.in_thread(close)
+        if connection is not None:
+            await connection.close()
 
 
 def describe(error: BaseException) -> str:

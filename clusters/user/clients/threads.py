@@ -15,7 +15,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
@@ -41,18 +41,24 @@ class Blocking:
     """An awaitable for a blocking call, which runs in the thread of the coroutine that awaits it.
 
     deadline_s: the deadline, on the clock of time.monotonic
-    returned:   for a call that was abandoned after its deadline, a future that is done when the call returns
+    clean_up:   what the thread does last if it was abandoned during the call
+    is_abandoned: whether the call was given up while it ran
     """
 
-    __slots__ = ("arguments", "deadline_s", "function", "returned")
+    __slots__ = ("arguments", "clean_up", "deadline_s", "function", "is_abandoned")
 
     def __init__(
-        self, function: Callable[..., Any], arguments: tuple[Any, ...], deadline_s: float = math.inf
+        self,
+        function: Callable[..., Any],
+        arguments: tuple[Any, ...],
+        deadline_s: float = math.inf,
+        clean_up: Callable[[], object] = lambda: None,
     ) -> None:
         self.function = function
         self.arguments = arguments
         self.deadline_s = deadline_s
-        self.returned: Future[None] | None = None
+        self.clean_up = clean_up
+        self.is_abandoned = False
 
     def __await__(self) -> Generator[Blocking, Any, Any]:
         return (yield self)
@@ -134,14 +140,14 @@ class _ThreadRunner:
 
     def _interrupt(self, call: Blocking) -> None:
         """Abandon the thread that is making this call, and resume the call's coroutine with an exception."""
-        returned: Future[None] = Future()
-        call.returned = returned
+        self._left_behind.add(
+            call
+        )  # This comes first, because the thread may remove it right after the next line.
         work = self._in_flight.pop(call, None)
         if work is None:  # it has just returned
-            returned.set_result(None)
+            self._left_behind.discard(call)
             return
-        self._left_behind.add(call)
-        returned.add_done_callback(lambda _: self._left_behind.discard(call))
+        call.is_abandoned = True
         if self._errors or not self._try_start_thread(work, Overdue()):
             self._drive(work, asyncio.CancelledError())
 
@@ -179,8 +185,8 @@ class _ThreadRunner:
                 error = raised
             if self._in_flight.pop(call, None) is None:
                 # The watchdog has abandoned this thread, and another one has taken the coroutine over.
-                assert call.returned is not None
-                call.returned.set_result(None)
+                context.copy().run(call.clean_up)
+                self._left_behind.discard(call)
                 return
 
     def _resume(

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from crosswind.checkers.history import History
-from crosswind.clusters.user.clients.client import Calls, UserClient, is_async
+from crosswind.clusters.user.clients.client import UserClient, is_async
 from crosswind.clusters.user.clients.routes import ClientRoutes
 from crosswind.harness.clients import rate_meter
 from crosswind.harness.clients.load import Load
@@ -18,7 +18,7 @@ from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clients.roll_call import RollCall
 from crosswind.harness.errors import RehearsalError
 from crosswind.reports.terminal.rate import shortfall
-from crosswind.system.interface import Node
+from crosswind.system.interface import Fail, Node
 from crosswind.workloads import WORKLOADS
 from crosswind.workloads.own import OwnWorkload
 
@@ -34,7 +34,6 @@ class Rig:
         options = SimpleNamespace(
             uncertain=(), failed=failed, timeout_s=timeout_s, timeout_of=lambda _: timeout_s
         )
-        calls = Calls()
         routes = ClientRoutes(NODES)
         clients = SimpleNamespace(
             has_sessions=False,
@@ -42,7 +41,7 @@ class Rig:
             cpu_s=float,
             sites=lambda _: {name: name for name in NODES},
             make=lambda slot, _: UserClient(
-                client, NODES, calls, first=slot.pinned or "a", turn=str, options=options, routes=routes
+                client, NODES, first=slot.pinned or "a", turn=str, options=options, routes=routes
             ),
         )
         subject = SimpleNamespace(clients=lambda _: clients)
@@ -117,6 +116,50 @@ def test_a_thread_that_timed_out_records_and_sends_nothing_more(hangs_in):
     hung[1].join()
     assert (rig.calls(), senders.count(hung[0])) == (calls, sent)
     assert closed.wait(30)
+
+
+@pytest.mark.parametrize("threaded", [False, True])
+def test_a_client_lives_in_one_thread_from_its_constructor_to_its_close(threaded):
+    threads_by_client = {}
+    closed = threading.Semaphore(0)
+    release = threading.Event()
+    numbers = count()
+
+    def note_thread(client, *_):
+        threads_by_client.setdefault(client, set()).add(threading.current_thread())
+
+    def put(client):
+        note_thread(client)
+        number = next(numbers)
+        if number < 4:
+            release.wait()
+        elif number % 7 == 0:
+            raise Fail("refused")
+        elif number % 11 == 0:
+            raise ConnectionError("lost")
+
+    def close(client):
+        note_thread(client)
+        closed.release()
+
+    workload = OwnWorkload("own", SimpleNamespace(draw=lambda rng: "put", threaded=threaded), ["put"])
+    Rig(workload, timeout_s=0.1, __init__=note_thread, put=put, close=close).run(100)
+    release.set()
+    assert all(closed.acquire(timeout=30) for _ in list(threads_by_client))
+    assert {len(threads) for threads in threads_by_client.values()} == {1}
+
+
+def test_a_close_that_hangs_does_not_stop_the_load():
+    release = threading.Event()
+    numbers = count()
+
+    def new_id(client):
+        if next(numbers) == 0:
+            raise Fail("refused")
+
+    calls = Rig(concurrency=1, new_id=new_id, close=lambda _: release.wait()).run(1)
+    release.set()
+    assert [call.type for call in calls[:2]] == ["fail", "ok"]
 
 
 class Awaited:
