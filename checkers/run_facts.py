@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from typing import Any, NotRequired, TypedDict
 
-from crosswind._records import LastMembers, LogReport, MachineReport, NodeExit, NodeVersions, SilentSpan
+from crosswind._records import (
+    LastMembers,
+    LogReport,
+    MachineReport,
+    NodeExit,
+    NodeVersions,
+    SilentSpan,
+    UnexpectedError,
+)
 
 _Json = dict[str, Any]
 
@@ -172,6 +180,7 @@ class RunFacts(TypedDict, total=False):
     rate: Rate
     load_s: LoadTimes
     slow_connects: int
+    unexpected_errors: dict[str, UnexpectedError]  # by the name of their class
     clients_stay: bool
     # What happened.
     phases: dict[str, int]  # when each began: start, load, heal, recovered, final, end

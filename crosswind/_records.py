@@ -287,3 +287,11 @@ CutReports = dict[str, CutReport]
 DelayReports = dict[str, DelayReport]
 PacketReports = dict[str, PacketReport]
 CallReports = dict[str, CallReport]
+
+
+class UnexpectedError(TypedDict):
+    """A class of exception that clients raised unexpectedly. `method` and `example` describe its first occurrence."""
+
+    count: int
+    method: str
+    example: str

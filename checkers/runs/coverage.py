@@ -110,6 +110,7 @@ def coverage(history: History) -> Verdict:
     warnings += unfinished_upgrades(history, faults)
     warnings += failing_while_mixed(history, faults, calls)
     warnings += _unfilled(history)
+    warnings += unexpected_errors(history)
     if slow_hint and not unverified_end and not too_few:
         warnings.append(slow_hint)
 
@@ -174,6 +175,16 @@ def _unfilled(history: History) -> Iterator[str]:
         yield (
             f"only {fill['written']:,} of {fill['wanted']:,} keys were written before the faults;"
             " raise --time-limit, or lower --keys"
+        )
+
+
+def unexpected_errors(history: History) -> Iterator[str]:
+    """Yield a warning for each class of exception that clients raised unexpectedly, without ending the run."""
+    for name, error in history.facts.get("unexpected_errors", {}).items():
+        yield (
+            f"an unexpected {name} ended {count(error['count'], 'operation')}, first in Client.{error['method']}"
+            f" ({error['example']}). Operations that were sent count as unknown;"
+            " if this error is normal during faults, add it to `uncertain`"
         )
 
 

@@ -27,6 +27,7 @@ from crosswind.clusters.user.backends.machines import SshCluster
 from crosswind.clusters.user.backends.running import RunningCluster
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.clients.client import is_async
+from crosswind.clusters.user.clients.unexpected import UnexpectedErrors
 from crosswind.clusters.user.layout import MOST_OF_A_ROLE, Layout
 from crosswind.clusters.user.options import Options
 from crosswind.clusters.user.versions import Versions, check_versions, upgradable
@@ -489,7 +490,12 @@ class UserSystem(System[Described]):
             sql_variations = self.sql_variations(load.plan)
             load.facts["sql_variations"] = variations.joined(sql_variations)
             cast(_Clients, load.clients).sql = load.plan.seed, sql_variations
-        return _Phases(cluster, AroundLoad(cluster, load, watch), self.pace)
+
+        # A driver needs a while to find its servers again, so a fault also explains the errors soon after it.
+        unexpected_errors = UnexpectedErrors(lambda: load.had_fault_within(cluster.options.catch_up_s))
+        cast(_Clients, load.clients).unexpected_errors = unexpected_errors
+        load.facts["unexpected_errors"] = unexpected_errors.counts
+        return _Phases(cluster, AroundLoad(cluster, load, watch), self.pace, unexpected_errors)
 
     def mistake(self, crash: BaseException) -> BaseException:
         """Return the error with its traceback shortened to begin in the user's code.
@@ -523,6 +529,7 @@ class _Clients(Clients):
         self._system_reference = system.word
         self._cluster = cluster
         self.blocking = not is_async(system.description.Client)
+        self.unexpected_errors = UnexpectedErrors()
         self._processes: ClientProcesses | None = None
 
     @contextlib.asynccontextmanager
@@ -544,6 +551,7 @@ class _Clients(Clients):
     def make(self, slot: Slot, process: int) -> Client:
         client = self._cluster.client(slot.site, client_id=f"p{process}", pinned=slot.pinned)
         client.extend_timeouts(slot.extra_s)
+        client.report_errors_to(self.unexpected_errors)
         if self.sql is not None:
             seed, sql_variations = self.sql
             client.use_sql(f"{seed}/sql/{process}", sql_variations)
@@ -553,10 +561,13 @@ class _Clients(Clients):
 
 
 class _Phases:
-    def __init__(self, cluster: Described, around: AroundLoad, pace: float) -> None:
+    def __init__(
+        self, cluster: Described, around: AroundLoad, pace: float, unexpected_errors: UnexpectedErrors
+    ) -> None:
         self._cluster = cluster
         self._around = around
         self._pace = pace
+        self._unexpected_errors = unexpected_errors
 
     async def begin(self) -> None:
         await self._around.begin(REHEARSAL_DEADLINE_S * self._pace)
@@ -575,6 +586,7 @@ class _Phases:
         return facts
 
     async def end(self, *, recovered: bool) -> RunFacts:
+        self._unexpected_errors.stop_tolerating()
         return await self._around.end() if recovered else {}
 
 

@@ -26,6 +26,7 @@ from typing import Any
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.user.clients.client import UNCERTAIN, describe, is_async
 from crosswind.clusters.user.clients.routes import GIVEN, ClientRoutes
+from crosswind.clusters.user.clients.unexpected import CLIENT_BUGS
 from crosswind.clusters.user.options import Options
 from crosswind.system.description import Description
 from crosswind.system.interface import Fail, Node
@@ -156,9 +157,9 @@ class _StandIn:
 
 
 def _listed(system: Description) -> tuple[type[Exception], ...]:
-    """Return the exception classes that mark an operation as failed, unsupported or uncertain."""
+    """Return the exception classes that decide what an error means for its operation."""
     options = Options.of(system)
-    return Fail, UnsupportedSqlError, *options.failed, *UNCERTAIN, *options.uncertain
+    return Fail, UnsupportedSqlError, *options.failed, *UNCERTAIN, *options.uncertain, *CLIENT_BUGS
 
 
 @cache
@@ -242,7 +243,8 @@ class _Server:
             # Both processes have the same list of classes, so the nearest listed base class is sent as its index.
             listed_bases = [base for base in type(error).__mro__ if base in self._listed]
             listed_index = self._listed.index(listed_bases[0]) if listed_bases else None
-            trace = traceback.format_exc() if listed_index is None else ""
+            may_end_run = listed_index is None or isinstance(error, CLIENT_BUGS)
+            trace = traceback.format_exc() if may_end_run else ""
             return None, (type(error).__name__, listed_index, str(error), trace)
 
 

@@ -117,6 +117,9 @@ class Load:
         """Tell whether no fault is active."""
         return not self._recorder.faults
 
+    def had_fault_within(self, seconds: float) -> bool:
+        return self._recorder.had_fault_within(seconds)
+
     @property
     def fault_steps(self) -> int:
         """Return a number that grows whenever a fault is injected or healed."""

@@ -46,6 +46,7 @@ class Recorder:
         self.length = len(self.ops)
         self.acting = self.faults = self.fault_steps = 0
         self.rush_until_ns = self.commits = 0
+        self._last_heal_ns: int | None = None
         self._file: HistoryFile | None = None
         self._statements: BinaryIO | None = None
         self._lock = threading.Lock()
@@ -54,6 +55,12 @@ class Recorder:
     def rush(self) -> None:
         """Make some clients hurry for a moment. At their usual pace, few faults and restarts meet an open commit."""
         self.rush_until_ns = self.now_ns() + RUSH_NS
+
+    def had_fault_within(self, seconds: float) -> bool:
+        """Return whether a fault is active, or was healed at most so long ago."""
+        if self.faults > 0:
+            return True
+        return self._last_heal_ns is not None and self.now_ns() - self._last_heal_ns <= seconds * 1e9
 
     def write_to(self, path: Path) -> None:
         """Write each operation to this file as it is recorded, and keep none. Recording may then raise RecordError."""
@@ -126,6 +133,7 @@ class Recorder:
             self.faults += 1
         elif kind == "info" and action == "heal":
             self.rush()
+            self._last_heal_ns = self.now_ns()
             self.faults -= 1
         self.fault_steps += 1
         with contextlib.suppress(RecordError):

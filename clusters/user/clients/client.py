@@ -18,6 +18,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.user.clients.connection import Connection, call_for_future, new_connection
 from crosswind.clusters.user.clients.routes import GIVEN, ClientRoutes
 from crosswind.clusters.user.clients.threads import Overdue
+from crosswind.clusters.user.clients.unexpected import UnexpectedErrors
 from crosswind.clusters.user.options import Options
 from crosswind.system.error_texts import NO_CONNECTION
 from crosswind.system.interface import Fail, Node
@@ -100,6 +101,7 @@ class UserClient:
         self._connection: Connection | None = None
         self._is_async = is_async(make)
         self._extra_s = 0.0
+        self._unexpected_errors = UnexpectedErrors()
         # (generator of seeds, variations); see `use_sql`
         self._sql: tuple[Random, Collection[str]] | None = None
         self.statements: list[str] = []
@@ -116,6 +118,9 @@ class UserClient:
     def use_sql(self, seed: str, variations: Collection[str]) -> None:
         """Give these variations to each SqlClient that is constructed, and record its statements."""
         self._sql = Random(seed), variations
+
+    def report_errors_to(self, unexpected_errors: UnexpectedErrors) -> None:
+        self._unexpected_errors = unexpected_errors
 
     def extend_timeouts(self, extra_s: float) -> None:
         self._extra_s = extra_s
@@ -168,24 +173,40 @@ class UserClient:
         except ClusterError:  # never a refusal, whatever `failed` lists
             raise
         except Exception as error:
-            refusals: tuple[type[Exception], ...] = (Fail, *self._options.failed)
-            # The system's class lists the exceptions that mean a refusal, and those that leave the outcome uncertain.
-            # An error may inherit from classes in both lists. Then the most specific of these classes decides.
-            listed_classes = (*refusals, *self.uncertain)
-            listed_class = next((kind for kind in type(error).__mro__ if kind in listed_classes), None)
-            if listed_class is None:
-                error.add_note(
-                    "This ended the run, since it looks like a bug in the client. If it only means that an answer"
-                    f" was lost, add {type(error).__name__} to `uncertain`; if the operation certainly did not"
-                    " happen, add it to `failed` or raise crosswind.Fail."
-                )
-            if listed_class not in refusals:  # It is uncertain or unlisted, and goes to the caller as it is.
+            outcome = self._interpret(error, name)
+            if isinstance(outcome, Fail):
+                self._assigned_node = self._next_node(self._assigned_node)
+                await self.close()
+            if outcome is error:
                 raise
+            raise outcome from None
 
-            self._assigned_node = self._next_node(self._assigned_node)
-            await self.close()
-            failure = error if isinstance(error, Fail) else Fail(describe(error))
-            raise failure from None
+    def _interpret(self, error: Exception, method: str) -> Exception:
+        """Return the exception for the workload: a Fail, one of `uncertain`, or any other to end the run."""
+        # The system's class lists the exceptions that mean a refusal, and those that leave the outcome uncertain.
+        # An error may inherit from classes in both lists. Then the most specific of these classes decides.
+        refusals: tuple[type[Exception], ...] = (Fail, *self._options.failed)
+        listed_classes = (*refusals, *self.uncertain)
+        listed_class = next((kind for kind in type(error).__mro__ if kind in listed_classes), None)
+        if listed_class in refusals:
+            return error if isinstance(error, Fail) else Fail(describe(error))
+        if listed_class is not None:
+            return error
+
+        if not self._unexpected_errors.tolerates(error):
+            error.add_note(
+                "This ended the run, since no fault explains it, and it looks like a bug in the client. If it only"
+                f" means that an answer was lost, add {type(error).__name__} to `uncertain`; if the operation"
+                " certainly did not happen, add it to `failed` or raise crosswind.Fail."
+            )
+            return error
+
+        description = describe(error)
+        if not self.connected:  # The constructor has raised it, so the operation was never sent.
+            self._unexpected_errors.count(error, "__init__", description)
+            return Fail(f"{NO_CONNECTION} to {self._assigned_node}: unexpected {description}")
+        self._unexpected_errors.count(error, method, description)
+        return ConnectionError(f"unexpected {description}")
 
     async def _connect(self) -> Any:
         """Construct and return the user's client, within a separate timeout_s.
