@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
 
-from crosswind._log import log, waiting_for
+from crosswind._log import Wait, log, open_waits, waiting_for
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.errors import ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
@@ -50,6 +50,9 @@ STOP_CHECK_S = 0.05
 # If the harness' event loop was ever later than this, the run's facts say that it lagged.
 LOOP_LAG_FLAG_NS = 20_000_000
 _PROGRESS_INTERVAL_S = 0.5
+# The progress names a wait once it has lasted this long. Shorter waits would only make the line flicker.
+_LONG_WAIT_S = 2.0
+_END_OF_LOAD = "the load and the faults to end"
 
 C = TypeVar("C", bound=Cluster)
 
@@ -124,6 +127,7 @@ class Progress:
 
     harm:   the injector of the faults
     now_ns: the run's clock
+    wait:   what holds the run up, if anything
     """
 
     plan: Plan
@@ -133,6 +137,17 @@ class Progress:
     watch: Watch | None = None
     harm: Injector | None = None
     now_ns: Callable[[], int] = time.monotonic_ns
+    wait: Wait | None = None
+
+
+def current_wait() -> Wait | None:
+    """Return the newest of the long waits in this event loop. Waits nest, so the newest is the most specific."""
+    loop = asyncio.get_running_loop()
+    for wait in reversed(open_waits()):
+        is_long = time.monotonic() - wait.started_s >= _LONG_WAIT_S
+        if is_long and wait.loop is loop and wait.what != _END_OF_LOAD:
+            return wait
+    return None
 
 
 class Trial:
@@ -290,9 +305,7 @@ class Trial:
         logs: the directory for the nodes' logs, or None to discard them
         """
         try:
-            with waiting_for("the cluster to start"):
-                await cluster.start()
-
+            await self._start(cluster)
             async with self._watching(cluster) as watch, asyncio.TaskGroup() as group:
                 # If this task raises, the task group cancels the phases.
                 failure_monitor = group.create_task(self._raise_on_failure(cluster))
@@ -305,6 +318,23 @@ class Trial:
                 failure_monitor.cancel()
         finally:
             await self._shut_down(cluster, logs)
+
+    async def _start(self, cluster: Cluster) -> None:
+        """Start the cluster, and show the progress if that takes long."""
+
+        async def report_progress() -> None:
+            await asyncio.sleep(_LONG_WAIT_S)
+            while True:
+                self._show_progress()
+                await asyncio.sleep(_PROGRESS_INTERVAL_S)
+
+        reporter = None if self.clock.virtual else asyncio.create_task(report_progress())
+        try:
+            with waiting_for("the cluster to start"):
+                await cluster.start()
+        finally:
+            if reporter is not None:
+                reporter.cancel()
 
     def _create_loads(self, cluster: Cluster) -> Load:
         """Create a load for each workload. Return the first, which also runs the others."""
@@ -357,7 +387,7 @@ class Trial:
         # Run the load under faults. The faults are healed even if that ends with an error.
         self.enter("load")
         try:
-            with waiting_for("the load and the faults to end"):
+            with waiting_for(_END_OF_LOAD):
                 await self._run_load_and_faults(cluster, load, injector)
         finally:
             self.enter("heal")
@@ -487,8 +517,13 @@ class Trial:
             self._record_node_facts(cluster)
             if self.plan.back_to_back and self.harm is not None:
                 self.schedule = self.harm.schedule
-            self._show(self._progress)
+            self._show_progress()
             await asyncio.sleep(_PROGRESS_INTERVAL_S)
+
+    def _show_progress(self) -> None:
+        if not self.clock.virtual:
+            self._progress.wait = current_wait()
+        self._show(self._progress)
 
     def _record_node_facts(self, cluster: Cluster) -> None:
         self.facts |= {"starts": dict(cluster.starts), "exits": list(cluster.exits)}

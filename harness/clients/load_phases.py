@@ -7,6 +7,7 @@ from collections.abc import Coroutine, Iterable
 from functools import partial
 from typing import Any
 
+from crosswind._log import waiting_for
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.durability import Commits, hides_losses
 from crosswind.clusters.user.base import Described
@@ -76,17 +77,21 @@ class AroundLoad:
         nodes = self._cluster.layout.served
         if self._cluster.description.has_sql:
             first_load = next(iter(self._roll_calls))
-            await reset_tables(first_load, nodes, deadline_s)
+            with waiting_for("the tables to be created"):
+                await reset_tables(first_load, nodes, deadline_s)
         for load in self._roll_calls:
             workload = load.workload
             if isinstance(workload, Deleting):
-                deletes = await decide_deletes(load, workload, methods, nodes, deadline_s)
+                with waiting_for("a first delete to succeed"):
+                    deletes = await decide_deletes(load, workload, methods, nodes, deadline_s)
                 self._facts.setdefault("deletes", {})[workload.name] = deletes
 
         for load in self._roll_calls:
-            await self._rehearse(load, deadline_s)
+            with waiting_for(f"each operation of {load.workload.name} to succeed once"):
+                await self._rehearse(load, deadline_s)
         if self._has_several_workloads:
-            await expect_apart(self._roll_calls, deadline_s)
+            with waiting_for("the check that the workloads keep their data apart"):
+                await expect_apart(self._roll_calls, deadline_s)
 
         await _run_concurrently(roll_call.before() for roll_call in self._roll_calls.values())
         await _run_concurrently(
@@ -112,7 +117,8 @@ class AroundLoad:
         if not isinstance(workload, Keyed):
             return
         facts = self._facts_by_load[load] if self._has_several_workloads else self._facts
-        facts |= await fill(load, workload, roll_call.caller, self._plan.time_limit_s)
+        with waiting_for("each key to be written once"):
+            facts |= await fill(load, workload, roll_call.caller, self._plan.time_limit_s)
 
         rereads = Rereads(load, workload, roll_call, self._cluster)
         load.besides.append(rereads.run)
@@ -131,7 +137,8 @@ class AroundLoad:
         """Wait for the plan's quiet time, and make the final reads."""
         if quiet_s := self._plan.quiet_s:
             async with self._watch.paused():
-                await asyncio.sleep(quiet_s)
+                with waiting_for("the quiet time to end"):
+                    await asyncio.sleep(quiet_s)
         await _run_concurrently(map(self._final_reads, self._roll_calls))
         return {} if self._has_several_workloads else next(iter(self._facts_by_load.values()))
 

@@ -11,6 +11,7 @@ import re
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any
 
+from crosswind._log import waiting_for
 from crosswind.checkers.history import Op
 from crosswind.checkers.run_facts import FinalReads, RollCallFacts, StuckNode
 from crosswind.clusters.user.clients.threads import sleep
@@ -75,11 +76,11 @@ class RollCall:
 
     async def before(self) -> None:
         """Learn how each node answers while nothing is broken."""
-        await self._on_each_node(self._learn)
+        await self._on_each_node(self._learn, "answer before the faults")
 
     async def after(self) -> None:
         """Wait for each node to answer as it did before the faults, and record the nodes that miss the deadline."""
-        await self._on_each_node(self._wait_until_healthy)
+        await self._on_each_node(self._wait_until_healthy, "serve again")
 
     async def final_reads(self) -> FinalReads:
         """Make the final reads at every node that serves clients.
@@ -303,10 +304,16 @@ class RollCall:
         self._callers.append(self._load.caller(node, final=final))
         return self._callers[-1]
 
-    async def _on_each_node(self, ask: Callable[[str], Coroutine[Any, Any, None]]) -> None:
+    async def _on_each_node(self, ask: Callable[[str], Coroutine[Any, Any, None]], goal: str) -> None:
+        """Ask all nodes at the same time. goal: completes the sentence "waiting for node-1 to …" in the progress"""
+
+        async def wait_for(node: str) -> None:
+            with waiting_for(f"{node} to {goal}"):
+                await ask(node)
+
         async with asyncio.TaskGroup() as group:
             for node in self._nodes:
-                group.create_task(ask(node))
+                group.create_task(wait_for(node))
 
 
 def _is_refusal(manner: Manner) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 from pathlib import Path
 from typing import TextIO
 
@@ -25,11 +26,13 @@ DOT = " · "
 def describe(progress: Progress) -> str:
     """Return a run's progress line.
 
-    It has the run's name, the elapsed time, the leaders, the active faults, the operations per second,
-    and the counts by outcome as the report has them.
+    It has the run's name, the elapsed time, what the run waits for, the leaders, the active faults,
+    the operations per second, and the counts by outcome as the report has them.
     """
     elapsed_s = (progress.now_ns() - progress.began_ns) / 1e9
     parts = [progress.plan.id, f"{elapsed_s:.0f}s", progress.phase]
+    if wait := progress.wait:
+        parts.append(f"waiting {time.monotonic() - wait.started_s:.0f}s for {wait.what}")
     if leaders := _leaders(progress):
         parts.append(leaders)
     if progress.harm is not None and progress.harm.now:  # `harm.now` lists the active faults.
