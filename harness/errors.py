@@ -53,6 +53,10 @@ class SharedDataError(RehearsalError):
         self.workloads = workloads
 
 
+class LeftoversError(RehearsalError):
+    """Raised if the system holds data of a workload before any client of the run has written."""
+
+
 def known(what: str, name: str, registry: Collection[str]) -> None:
     """Raise PlanError unless the registry has the name."""
     if name not in registry:

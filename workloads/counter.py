@@ -43,5 +43,8 @@ class Counters(Workload):
         await client.increment(value)
         return value
 
+    def first_reads(self) -> Sequence[tuple[str, Value]]:
+        return [("read", None)]
+
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return [("read", None)]

@@ -9,6 +9,9 @@ from random import Random
 from crosswind.workloads.compact import Keys
 from crosswind.workloads.workload import Shape, Value, Workload
 
+# This many keys are checked for leftovers. A run may have thousands, and an earlier run has written them in order.
+FIRST_READS = 5
+
 
 class KeySpace:
     """A workload's keys, each made of a prefix and a number.
@@ -86,6 +89,13 @@ class Keyed(Workload):
     def key_of(self, write: Value) -> str:
         """Return a key that a write operation changes. `write` is the value of that operation."""
         return str(write[0])
+
+    def first_reads(self) -> Sequence[tuple[str, Value]]:
+        return [self.read_of(key) for key in self.keys.live[:FIRST_READS]]
+
+    def values_in(self, answer: Value) -> Sequence[Value]:
+        _, content = answer
+        return super().values_in(content)
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return [self.read_of(key) for key in self.keys.written]

@@ -145,6 +145,13 @@ class Phantoms(Workload):
             for (kind, row_or_bounds, new_row), result in zip(value, results, strict=True)
         ]
 
+    def first_reads(self) -> Sequence[tuple[str, Value]]:
+        return self.final_reads()
+
+    def values_in(self, answer: Value) -> Sequence[Value]:
+        [(_, _, rows)] = answer
+        return list(rows)
+
     def final_reads(self) -> Sequence[Operation]:
         block_starts = range(0, self._block_count * BLOCK, BLOCK)
         return [("txn", [["r", [first, first + BLOCK - 1], None]]) for first in block_starts]

@@ -30,6 +30,7 @@ class Queues(Workload):
     methods = frozenset({"enqueue", "dequeue"})
     answers = ("dequeue",)
     threaded = True
+    reads_consume = True
     write = "enqueue"
     operations = ("enqueue", "dequeue")
     model = "total-queue"
@@ -77,6 +78,9 @@ class Queues(Workload):
         if isinstance(element, int) and (element in self._enqueued or 0 < element <= self._last_element):
             self._dequeued.add(element)
         return element
+
+    def first_reads(self) -> Sequence[tuple[str, Value]]:
+        return [("dequeue", None)]
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return [("drain", None)]

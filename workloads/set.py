@@ -130,6 +130,9 @@ class Sets(Deleting):
             raise
         self._removed.add(element)
 
+    def first_reads(self) -> Sequence[tuple[str, Value]]:
+        return [("read", None)]
+
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return [("read", None)]
 

@@ -93,6 +93,7 @@ class Workload(Protocol):
     long_read_s: the extra time that a final read may currently take, compared with other operations
     long_drain_s: the extra time that a drain may currently take
     local:    operations that a client may answer from its own memory. They do not prove that a node is available
+    reads_consume: whether a read removes what it returns, as in a queue
     has_keys: whether the workload uses `keys` and Shape.first_key
     has_large_values: whether the workload uses Shape.value_bytes
     """
@@ -116,6 +117,7 @@ class Workload(Protocol):
     long_read_s: float = 0.0
     long_drain_s: float = 0.0
     local: tuple[str, ...] = ()
+    reads_consume: bool = False
     has_keys: bool = False
     has_large_values: bool = False
 
@@ -164,6 +166,14 @@ class Workload(Protocol):
     def last(self, client: Any) -> tuple[str, Value] | None:
         """Return the operation that this client must still do before it is closed, if any."""
         return None
+
+    def first_reads(self) -> Sequence[Operation]:
+        """Return reads that must find nothing before the run's first write. They show leftovers of earlier runs."""
+        return ()
+
+    def values_in(self, answer: Value) -> Sequence[Value]:
+        """Return the stored values in the result of one of the `first_reads`."""
+        return answer if isinstance(answer, list) else [answer]
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         """Return read operations that cover all data ever written. They run after the last fault is healed."""

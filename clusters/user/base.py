@@ -24,6 +24,7 @@ from crosswind.clusters.logs.files import Source
 from crosswind.clusters.logs.follower import LogFollower
 from crosswind.clusters.logs.settings import LogSettings
 from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.machine.open_files import written_outside
 from crosswind.clusters.user.actions import actions_of
 from crosswind.clusters.user.clients.client import UNCERTAIN, Calls, UserClient, describe
 from crosswind.clusters.user.clients.routes import ClientRoutes
@@ -67,6 +68,8 @@ class Described(ABC):
     capabilities: frozenset[str]
     # Whether faults of links take "client" as a site.
     has_client_links = False
+    # Whether the cluster's clients themselves keep a run's data apart from older data.
+    isolates_data = False
     _data_dir: Path
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str]) -> None:
@@ -154,6 +157,14 @@ class Described(ABC):
     def node(self, name: str) -> Node:
         """Return a node with its direct addresses, which bypass all links."""
         return self._direct_nodes[name]
+
+    def outside_files(self) -> dict[str, list[str]]:
+        """Return {node: the files that it holds open for writing, and that outlast the cluster}, for local nodes."""
+        files_by_node = {}
+        for node in list(self._direct_nodes.values()):
+            if node.pid and (files := written_outside(node.pid, self._data_dir)):
+                files_by_node[node.name] = files
+        return files_by_node
 
     def for_clients(self, name: str) -> Node:
         """Return a node with the addresses that clients dial."""

@@ -11,6 +11,7 @@ from crosswind._log import waiting_for
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.durability import Commits, hides_losses
 from crosswind.clusters.user.base import Described
+from crosswind.harness.clients.clean_start import expect_clean_start
 from crosswind.harness.clients.deletes import decide_deletes
 from crosswind.harness.clients.fill import fill
 from crosswind.harness.clients.load import Load
@@ -75,10 +76,19 @@ class AroundLoad:
         """Make sure that the workloads can run, and can share the system. Raises RehearsalError."""
         methods = self._cluster.description.client_methods
         nodes = self._cluster.layout.served
+        if outside_files := await asyncio.to_thread(self._cluster.outside_files):
+            self._facts["outside_files"] = outside_files
         if self._cluster.description.has_sql:
             first_load = next(iter(self._roll_calls))
             with waiting_for("the tables to be created"):
                 await reset_tables(first_load, nodes, deadline_s)
+        elif not self._cluster.isolates_data:
+            with waiting_for("the check that the system starts empty"):
+                await _run_concurrently(
+                    expect_clean_start(load, nodes, roll_call.caller)
+                    for load, roll_call in self._roll_calls.items()
+                )
+
         for load in self._roll_calls:
             workload = load.workload
             if isinstance(workload, Deleting):

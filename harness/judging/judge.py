@@ -26,6 +26,7 @@ from crosswind.checkers.runs.coverage import workload_coverage
 from crosswind.checkers.runs.deletes import about_deletes
 from crosswind.checkers.runs.durability import lost_commits
 from crosswind.checkers.runs.leaderships import failovers
+from crosswind.checkers.runs.leftovers import possible_leftovers
 from crosswind.checkers.runs.progress import can_fail_over, workload_progress
 from crosswind.checkers.runs.refused_cas import with_refused_cas
 from crosswind.checkers.runs.under_faults import SAYS_LITTLE
@@ -74,7 +75,7 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
         ]
     if parts:
         verdicts += _verdicts_of_parts(run, options)
-    else:
+    elif "leftovers" not in facts:  # Leftovers end a run before its first write, so its reads prove nothing.
         verdicts += model_verdicts(run, **options)
     verdicts += _stored_user_verdicts(run)
 
@@ -189,6 +190,7 @@ def _with_warnings(verdicts: list[Verdict], history: History) -> list[Verdict]:
     outcome = worst(verdicts)
     run_warnings = [
         _no_failover_warning(history) if outcome is Validity.YES else "",
+        possible_leftovers(history.facts) if outcome is Validity.NO else "",
         shortfall(history.facts),
         overrun(history.facts),
         *history.facts.get("misspelled", ()),

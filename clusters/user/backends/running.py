@@ -52,6 +52,7 @@ class RunningCluster(Described):
     """
 
     name = "running"
+    isolates_data = True
     capabilities = frozenset()
     unfit = ("cloud", "stop")
     may_be_quiet = False  # a proof is needed on every link

@@ -1,0 +1,94 @@
+"""Checks that the system holds no leftovers, which are data from before the run.
+
+A node that keeps its data outside its directory starts with the data of the last run. The checkers would blame the
+system for values that nobody wrote. So each workload reads its own data before any client writes.
+
+This check cannot hide a violation. It ends a run only before the first write, and such a run does not pass. Data
+under other keys does not matter, so several runs can share a cluster if each has keys of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import reprlib
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+from crosswind.checkers.runs.leftovers import describe_outside_files
+from crosswind.harness.clients.load import Caller, Load
+from crosswind.harness.errors import LeftoversError
+from crosswind.system.interface import Fail
+from crosswind.workloads.workload import Value, Workload
+
+# A node may still be loading its old data. But some systems refuse all reads until the first write, and each of their
+# runs pays for these attempts.
+ATTEMPTS = 4
+PAUSE_S = 0.25
+
+
+async def expect_clean_start(load: Load, nodes: Sequence[str], new_caller: Callable[[], Caller]) -> None:
+    """Raise LeftoversError if a node has data of the load's workload. Call this before any client has written."""
+    if not load.workload.first_reads():
+        return
+    for _ in range(ATTEMPTS):
+        if load.workload.reads_consume:
+            answers = [await _read_recorded(load.workload, new_caller())]
+        else:
+            answers = await asyncio.gather(*(_read_unrecorded(load, node) for node in nodes))
+
+        for leftovers in answers:
+            if leftovers:
+                load.facts["leftovers"] = load.workload.name
+                raise LeftoversError(_explain(load, leftovers))
+        if any(answer is not None for answer in answers):
+            return
+        await asyncio.sleep(PAUSE_S)
+
+
+async def _read_unrecorded(load: Load, node: str) -> list[Value] | None:
+    client = load.unrecorded_client(node)
+    try:
+        return await _find_leftovers(load.workload, partial(load.workload.call, client))
+    finally:
+        await client.close()
+
+
+async def _read_recorded(workload: Workload, caller: Caller) -> list[Value] | None:
+    """Read as part of the history, because a read that times out may later take an element of this run."""
+
+    async def read(f: str, value: Value) -> Value:
+        completion = await caller.ask(f, value)
+        if completion.type != "ok":
+            raise Fail(completion.error)
+        return completion.value
+
+    async with caller:
+        return await _find_leftovers(workload, read)
+
+
+async def _find_leftovers(
+    workload: Workload, read: Callable[[str, Value], Awaitable[Value]]
+) -> list[Value] | None:
+    """Return the leftovers that one client reads, or None if it gets no answer."""
+    for f, value in workload.first_reads():
+        try:
+            answer = await read(f, value)
+        except Exception:
+            # A client may rely on a first write to create its data. If it has a bug, the rehearsal shows that.
+            return None
+        # Workloads write only positive numbers. No earlier run explains another value, so the checkers judge that.
+        leftovers = [found for found in workload.values_in(answer) if type(found) is int and found > 0]
+        if leftovers:
+            return leftovers
+    return []
+
+
+def _explain(load: Load, leftovers: list[Value]) -> str:
+    found = f"the workload {load.workload.name} read {reprlib.repr(leftovers)}"
+    sentences = [
+        f"the system did not start empty: before any client wrote, {found}",
+        "These look like leftovers of an earlier run, so nothing was tested",
+        describe_outside_files(load.facts),
+        "Keep each node's data in node.directory, or delete the old data in `prepare`",
+    ]
+    return ". ".join(filter(None, sentences))
