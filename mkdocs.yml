@@ -82,6 +82,7 @@ nav:
       - docs/application/explore-compose.md
       - docs/application/first-run.md
       - docs/application/triage.md
+      - docs/application/baselines.md
       - docs/application/ci.md
       - docs/application/applications.md
       - docs/application/races.md

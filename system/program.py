@@ -27,18 +27,20 @@ class Program:
 
         api = crosswind.Program("uvicorn shop:app --host {listen.host}", port=8000, env={"DB": "{db}"})
 
-    command: a list of arguments, or a text that is split as a shell would. Placeholders are filled in afterwards, so
-             a value stays one argument: {listen}, {address}, {ROLE} and {NODE}, each also with .host and .port;
-             {name}, {directory}, {version}, {python}, and {here}, the folder of the file that made this object
-    port:    the port that it listens on, {name: number} for several, or None
-    env:     more environment variables, with the same placeholders. Modules in {here} can be imported
-    ready:   a text that its output shows once it serves, or a function of the node; None: its ports accept
-    restart: whether to start it again when it ends by itself; otherwise that fails the run
+    command: a list of arguments, or a text that is split as a shell would split it. Placeholders are filled in
+             afterwards, so a value with spaces stays one argument. The addresses {listen}, {address}, {ROLE} and {NODE}
+             also have .host and .port. The others are {name}, {directory}, {version}, {python} and {here}
+    port:    the port that the program listens on, or {name: number} for several ports. A worker has none
+    env:     more environment variables, with the same placeholders. The program can import the Python modules
+             in {here}, the folder of the file that creates this object
+    ready:   a text that the program prints when it is ready, or a function that tests a node. By default, it is
+             ready when its ports accept connections
+    restart: whether to start the program again if it exits by itself. Otherwise such an exit fails the test
     count:   how many nodes have this role
-    setup:   a command that runs before a node's first start only
+    setup:   a command that runs once, before a node's first start
     root:    False for a server that refuses to run as root
-    parser:  a subclass of crosswind.Parser that names the exchanges at its ports
-    log_files, log_patterns, versions, can_downgrade: as of a system, for this role alone
+    parser:  a subclass of crosswind.Parser that understands the program's protocol
+    log_files, log_patterns, versions, can_downgrade: the same as in `System`, but only for this role
     """
 
     def __init__(

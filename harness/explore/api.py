@@ -126,37 +126,36 @@ def explore(
 
         crosswind.explore(Shop, order, "all")
 
-    system:     what `crosswind.start` takes
-    scenario:   a function of (app, key) that does one thing under this new key and asserts the result; may be async
+    system:     the system to start: a subclass of `System`, a dict of roles, or anything else that `start` takes
+    scenario:   a function of (app, key), which may be async. It does one thing, and asserts the result. Each run
+                gets a new key with which to name its data
     faults:     "all", or any of lose-request, lose-reply, close, close-idle, reset-idle, hang, crash, restart,
-                late-reply and error-reply; by default lose-reply and crash, unless `judge` is set.
-                With `check`, any of kill, power-off and io-error.
-                "race", which "all" does not include, tries the orders of the requests of `app.together`,
-                and the other faults within those of up to one switch
-    check:      a function of (app, key, finished). With it, the faults hit each disk call instead, by default all
-                three. It runs after the restart; `finished` tells whether the scenario had returned without an error
-    only, skip: a text or regular expression that selects trials by their line
-    allow_gaps: pass, with a warning, although some traffic could not be named or hit: on these links,
-                such as "api -> db", or with True anywhere
-    repeats:    how many exchanges of one name to try, from both ends
+                late-reply and error-reply. The default is lose-reply and crash.
+                "race" tries the orders of the requests in `app.together`, and is not a part of "all".
+                With `check`, the faults are kill, power-off and io-error, and the default is all three
+    check:      a function of (app, key, finished). If it is given, the faults hit disk calls instead of exchanges.
+                It runs after each fault. `finished` tells whether the scenario had returned without an error
+    only, skip: a text or a regular expression. Run only the trials whose line matches it, or skip these trials
+    allow_gaps: the links, such as "api -> db", on which untested traffic causes only a warning. True means all links
+    repeats:    if many exchanges have the same name, how many of them to try. The first and the last ones are chosen
     watch_s:    how long to watch for more exchanges after the scenario has returned
-    timeout_s:  how long one run of the scenario may take; with `judge`, by default that of the rules
-    seed, network, decrypt: as for `crosswind.start`
-    depth:      2 adds a second fault at each exchange of the recovery from the first, for at most budget_s
-    budget_s:   how long to try second faults, by default 300 s; or orders, by default 60 s
-    switches:   how often an order of "race" may stop an actor that could go on
-    late_s:     how long late-reply waits for the caller to give up; at most half of timeout_s
-    recover_s:  how long a regular exchange may stay away after a fault;
-                with `judge`, how long the scenario may keep failing, by default 5 s
-    crash_states: how many states of one power failure to try; by default 200, or 30 for servers
-    fail_fast:  end at the first confirmed failure; by default, if pytest runs with -x
-    time_limit_s: end the whole search after this time; a pass is then incomplete
-    jobs:       how many clusters try faults at exchanges at once, each in a fork of this process; or "auto"
-    judge:      True, or `crosswind.Rules`: judge by the stores, so that the scenario needs no assertions. By default
-                it then gets all faults and races itself; a tuple of two scenarios is their race
-    shard:      with `judge`, a fixed part of the trials, such as "2/4"
-    require_first_round: with `judge`, do not pass if a limit ends the search before its likeliest trials are done
-    assumed:    which of the trials that seem to repeat others to try, in the last round: a "sample", "all" or "none"
+    timeout_s:  how long one run of the scenario may take. With `judge`, the default is that of `Rules`
+    seed, network, decrypt: the same as in `crosswind.start`
+    depth:      with 2, also inject a second fault while the system recovers from the first
+    budget_s:   how long to try second faults (by default 300 s), or the orders of a race (by default 60 s)
+    switches:   how often one order of a race may stop an actor that could continue
+    late_s:     how long late-reply waits for the caller to give up. It waits for at most half of timeout_s
+    recover_s:  how soon after a fault the usual exchanges must occur again.
+                With `judge`, it is how long the scenario may keep failing, and the default is 5 s
+    crash_states: how many disk states to try for one power failure. The default is 200, or 30 for servers
+    fail_fast:  whether to end at the first confirmed failure. The default is true if pytest runs with -x
+    time_limit_s: end the whole search after this time. A pass is then incomplete
+    jobs:       how many copies of the system run trials at the same time, or "auto"
+    judge:      True or a `crosswind.Rules`, to compare the stores instead of relying on assertions. By default,
+                the scenario then gets all faults, and races against itself. To race two scenarios, pass a tuple
+    shard:      with `judge`, run only a fixed part of the trials. "2/4" is the second of four parts
+    require_first_round: with `judge`, do not pass if the search ends before its most important trials have run
+    assumed:    how many to run of the trials that probably repeat others: a "sample", "all" or "none"
     """
     __tracebackhide__ = True
     # An option that the caller did not give is passed as None, since a judgement by the stores has other defaults.

@@ -140,20 +140,20 @@ class Rules:
         rules = crosswind.Rules(prepare=add_an_order, ignore=["audit_log"])
         crosswind.explore(Shop, pay, judge=rules)
 
-    prepare:   a function of `app` that fills the stores, once for each cluster
-    ignore:    regular expressions for what is not judged: a part of a table's name, a column, or table.column
-    cache:     regular expressions for the tables and keys whose rows may be absent, but not different
-    restart:   the roles that keep state in their memory, and are therefore restarted with each reset
-    quiet_s:   how long the stores must stay unchanged until the work counts as ended. None: it is learned,
-               and with a worker at least 1.3
-    within_s:  how long work may be late after a fault. None: 5, if work goes on after the reply
-    late_watch_s: how long to watch for late work after a request that met a fault.
-               None: CROSSWIND_LATE_WATCH_S, or else 20. 0: no watch
-    timeout_s: how long an action may wait for its reply
+    prepare:   a function of `app` that fills the stores. It runs once for each copy of the system
+    ignore:    regular expressions for what is not compared. Each matches a part of a table's name, a column,
+               or table.column
+    cache:     regular expressions for the tables and keys that are caches. Their rows may be missing, but not wrong
+    restart:   the roles to restart at each reset, because they keep state in memory
+    quiet_s:   how long the stores must stay unchanged before the work counts as finished. By default it is measured
+    within_s:  how long work may be late after a fault. The default is 5 s, if work continues after the reply
+    late_watch_s: how long to watch for late work after a fault. The default is the environment variable
+               CROSSWIND_LATE_WATCH_S, or else 20 s. 0 turns the watch off
+    timeout_s: how long a request may wait for its reply
     known:     the names of the findings that do not fail the exploration
-    baseline:  the file of accepted differences. Each difference that it lacks fails; a missing file is empty
+    baseline:  the file of accepted differences. Every other difference fails. A missing file counts as empty
     accept:    whether to add the differences of this exploration to `baseline`
-    fail_on:   the lowest rank of a finding that fails the exploration: "high", "medium" or "low". None: each fails it
+    fail_on:   the lowest rank that fails the exploration: "high", "medium" or "low". By default every rank does
     """
 
     prepare: Callable[[App], object] | None = None
