@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal, Protocol
 
+from crosswind._polling import until
 from crosswind._records import CutReports, DelayReports, ProcessReports
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator import sites
@@ -25,6 +26,9 @@ Kind = Literal["partition", "latency", "pause", "kill"]
 # The order of healing. A process must run before its links can be mended, and a link must be whole before its round
 # trip can be measured.
 _HEAL_ORDER: tuple[Kind, ...] = ("pause", "kill", "partition", "latency")
+# How long a partition waits for its proof. A follower sends nothing by itself until its next keepalive or election.
+PROOF_WITHIN_S = 5.0
+_POLL_S = 0.05
 
 
 class Target(Protocol):
@@ -32,6 +36,7 @@ class Target(Protocol):
 
     async def cut(self, links: Sequence[Link], kind: Literal["packets"]) -> CutReports: ...
     async def mend(self, links: Sequence[Link]) -> CutReports: ...
+    async def link_evidence(self, links: Sequence[Link]) -> CutReports: ...
     async def delay(self, links: Sequence[Link], extra_ms: float, jitter_ms: float) -> DelayReports: ...
     async def undelay(self, links: Sequence[Link]) -> DelayReports: ...
     async def pause(self, nodes: Sequence[str]) -> ProcessReports: ...
@@ -118,16 +123,25 @@ class Faults:
             proof = f"partition of {_between(clouds)}: {held_bytes:,} bytes held back"
             return conclude((), {"cut": facts}, not_held(facts, links, may_be_quiet), proof)
 
+        async def evidence_so_far() -> Evidence:
+            return evidence_from(await self._cluster.link_evidence(links))
+
         async def undo() -> Evidence:
             return ended(evidence_from(await self._cluster.mend(links)), {}, [], "the links work again")
 
         try:
-            facts = await self._cluster.cut(links, "packets")
+            await self._cluster.cut(links, "packets")
         except ClusterError:
             await self._cluster.mend(links)  # Some of the links may have been cut.
             raise
         self._active.append(_Active("partition", links, undo))
-        return evidence_from(facts)
+        return await until(
+            evidence_so_far,
+            PROOF_WITHIN_S,
+            _POLL_S,
+            lambda evidence: evidence.took_effect,
+            what="traffic on each cut link between running nodes",
+        )
 
     async def _latency(self, clouds: Sequence[str], round_trip_ms: float) -> Evidence:
         """Add half of `round_trip_ms` to each direction between two clouds."""

@@ -28,6 +28,9 @@ class Measured:
         self.cut_links = [link for link in self.cut_links if link not in links]
         return self._held(links)
 
+    async def link_evidence(self, links):
+        return self._held(links)
+
     async def delay(self, links, extra_ms, jitter_ms):
         return {
             f"{a}->{b}": {"rtt_before_ms": 50, "rtt_ms": 50 if (a, b) in self.leaky else 50 + 2 * extra_ms}
@@ -64,7 +67,8 @@ def test_a_partition_of_two_clouds_spares_the_third():
 
 
 @pytest.mark.parametrize("fault", [("partition", ["aws"]), ("latency", ["aws", "gcp"], 200)])
-def test_a_fault_that_misses_a_link_between_running_nodes_is_not_proven(fault):
+def test_a_fault_that_misses_a_link_between_running_nodes_is_not_proven(fault, monkeypatch):
+    monkeypatch.setattr("crosswind.harness.by_hand.faults.PROOF_WITHIN_S", 0.1)
     assert carry_out(Faults(Measured()), *fault).proven
 
     cluster = Measured(leaky=[("cp-gcp-1", "cp-aws-1")])
@@ -72,6 +76,17 @@ def test_a_fault_that_misses_a_link_between_running_nodes_is_not_proven(fault):
     assert not reply.proven
     assert reply.lines[0].startswith("not proven: ")
     assert "cp-gcp-1->cp-aws-1" in reply.lines[0]
+
+
+def test_a_partition_waits_for_a_node_that_sends_late():
+    class SendsLate(Measured):
+        async def link_evidence(self, links):
+            evidence = self._held(links)
+            self.leaky = ()
+            return evidence
+
+    cluster = SendsLate(leaky=[("cp-gcp-1", "cp-aws-1")])
+    assert carry_out(Faults(cluster), "partition", ["aws"]).proven
 
 
 def test_the_links_of_a_node_that_is_down_may_be_quiet():
