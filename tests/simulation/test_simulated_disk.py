@@ -91,6 +91,20 @@ def test_unsynced_writes_are_lost_kept_or_torn_when_the_machine_goes() -> None:
     assert ends["torn"] > 50, ends
 
 
+def test_a_power_failure_leaves_a_prefix_of_what_was_written() -> None:
+    for seed in SEEDS:
+        machine = Machine(seed)
+        twin = Machine(seed)
+        for index in range(1, 5):
+            for each in (machine, twin):
+                each.write(index)
+                each.later()
+        # Only a node that acknowledges before it syncs has several unsynced frames.
+        machine.disk.synced = 1
+        machine.disk.crash(lose_unsynced=True)
+        assert twin.disk.data().startswith(machine.disk.data())
+
+
 def test_what_is_queued_behind_a_sync_is_gone_with_the_process() -> None:
     of = Machine()
     of.write(1, 3)

@@ -290,7 +290,7 @@ class SimDisk:
         del self.frames[first_lost:]
 
         lost_bytes = sum(
-            len(self._bytes_of(frame, number)) for number, frame in enumerate(lost_frames, start=self.synced)
+            len(self._bytes_of(frame, number)) for number, frame in enumerate(lost_frames, start=first_lost)
         )
         if lost_frames:
             # The beginning of the first lost frame stays, as a torn write.
