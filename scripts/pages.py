@@ -49,12 +49,19 @@ FOUND_INTRO = """\
 # Found with Crosswind
 
 <!-- Written by scripts/pages.py from docs/found. -->
-These are real systems, each tested on one machine. [Runs and hunts](../benchmarks/systems.md) also lists what passed.
+Crosswind has shown each of these failures in a real database, library or application, on one machine. Many were
+known before, and not all of them are bugs. Each page says what happened, and what is known about it.
+[Runs and hunts](../benchmarks/systems.md) also lists the tests that passed.
+
+The last column names the fault that caused the failure. It is either
+[a fault of nodes and networks](../reference/faults.md), or [a fault at one request](../reference/explore.md#the-faults).
+`race` means concurrent requests, and `none` means that no fault was needed.
+Run the commands on these pages in a clone of the repository.
 """
 FOUND_HEADINGS = {
-    "bug": "## Bugs\n\nEach of these breaks a promise.",
-    "unclear": "## Unclear\n\nThese follow from a design or a setting, but we cite no documentation that allows them.",
-    "documented": "## Documented behaviour\n\nThese are no bugs: the system promises no more with these settings.",
+    "bug": "## Bugs\n\nIn each of these cases, the system does not do what it promises.",
+    "unclear": "## Unclear\n\nThese may be intended, but we know of no documentation that clearly allows them.",
+    "documented": "## Documented behaviour\n\nThese are not bugs, because the documentation allows them.",
 }
 
 # The columns of the table of faults.
@@ -217,7 +224,8 @@ def finding_page(name: str) -> str:
     text = (FOUND / f"{name}.md").read_text(encoding="utf-8").partition(SAVED_RUN_HEADING)[0]
     return (
         f"{text}{SAVED_RUN_HEADING}\n<!-- Written by scripts/pages.py. -->\n"
-        f"It is cut down to what the verdict rests on. `crosswind judge docs/found/{name}` judges it again.\n"
+        "The repository keeps the operations that show this failure."
+        f" To judge them again, run `crosswind judge docs/found/{name}`.\n"
         f"\n```text\n{description}\n```\n"
         "\nThis command repeats the run. Timing differs, so it may take several tries.\n"
         f"\n    {run.meta['command']}\n"
