@@ -2,21 +2,24 @@
 
     make bench-failover      python -m benchmarks.failover [--n N] [--json] [--write]      (some minutes)
 
-Three control-plane nodes without workers or load, 25 ms each way between them. A failover lasts from
-`kill -9` of the leader until another node leads. Before each kill of the local cluster, three durations are
-measured, and the simulator draws its own from them:
+The simulator is useful only if its timing resembles that of real processes. This benchmark compares the time of
+a failover, which lasts from `kill -9` of the leader until another node leads. The cluster has three
+control-plane nodes, without workers or load. A message between two nodes takes 25 ms.
 
-- sync: from handing a record of about 300 bytes to a write-ahead log until the event loop learns that it is
-  durable; of that, fdatasync alone
-- timer: how late an asyncio timer fires
-- link: half the round trip of a Status call between two clouds, minus the distance: the time in the proxy, in
-  the kernel and in both processes; of that, half a round trip without the links
+Before each kill in the local cluster, the benchmark measures three delays. The simulator draws its own delays
+from these samples:
 
-Nothing is fitted to the failovers. In about one of six, both remaining nodes start an election at almost the
-same time and split the vote, which costs another timeout. That makes the p90 vary a lot between runs; after
-each ratio stands its 95 % interval (bootstrap).
+- sync: the time from writing a record of about 300 bytes to the log until the event loop learns that it is
+  durable. The table also shows the part that fdatasync takes.
+- timer: how late an asyncio timer fires.
+- link: how much longer than 25 ms a message takes, measured as half the round trip of a Status call. This time
+  is spent in the proxy, in the kernel and in both processes. The table also shows it without the proxy.
 
-Exits with 1 if the median or the p90 of the two differ by more than 25 %.
+The simulator is not fitted to the failovers themselves. In about one failover of six, both remaining nodes
+start an election at almost the same time. They split the vote, which costs another timeout. The p90 therefore
+varies a lot between runs, so each ratio is followed by its 95 % interval (bootstrap).
+
+The benchmark exits with 1 if the medians or the p90s differ by more than 25 %.
 """
 
 from __future__ import annotations

@@ -175,9 +175,12 @@ def _clients(mutant_score: Score) -> str:
 
 _HEAD = """# Track record
 
-How soon the simulator finds bugs that real systems have had. Each is planted by replacing
-one method (`system/orchestrator/mutants/`). Seeds and CPU seconds until the first violation are medians of
-{searches} searches with all checks; "clients alone": of {client_searches} that judge only what clients saw.
+This page shows how soon the simulator finds bugs that real systems have had. Each bug is planted in the
+orchestrator by replacing one method (`system/orchestrator/mutants/`). A search runs one simulation for each seed,
+until a checker reports a violation.
+
+The columns "seeds" and "CPU s" are the medians of {searches} searches with all checks, which also look inside the
+nodes. The column "clients alone" is from {client_searches} searches that judge only what the clients saw.
 
 Written by `{command}` on {date}; {cpu}, {count} processors, load {load:.1f}, {python}.
 
