@@ -54,7 +54,8 @@ known before, and not all of them are bugs. Each page says what happened, and wh
 [Runs and hunts](../benchmarks/systems.md) also lists the tests that passed.
 
 The last column names the fault that caused the failure. It is either
-[a fault of nodes and networks](../reference/faults.md), or [a fault at one request](../reference/explore.md#the-faults).
+[a fault of nodes and networks](../reference/faults.md),
+or [a fault at one request](../reference/explore.md#the-faults).
 `race` means concurrent requests, and `none` means that no fault was needed.
 Run the commands on these pages in a clone of the repository.
 """
