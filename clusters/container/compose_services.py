@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
 from crosswind.clusters.container import compose_copy, compose_stores, private_copies
 from crosswind.clusters.container.compose_guard import ways_out
@@ -191,6 +191,45 @@ def stack_of(
         raise ClusterError(refusals[0])
     return Stack(
         file, services, list(dict.fromkeys(gaps)), notes, _possible_secrets(all_settings, services), refusals
+    )
+
+
+@runtime_checkable
+class HasInstances(Protocol):
+    """A system that may override the replicas of its application."""
+
+    @property
+    def instances(self) -> int | None: ...
+
+
+def with_instances(stack: Stack, count: int) -> Stack:
+    """Return a stack with so many replicas of the application. Raises ClusterError.
+
+    The application is what the file builds, or else its only program. A service with one declared replica keeps that.
+    """
+    definitions = stack.file["services"]
+    programs = [
+        name
+        for name, service in stack.services.items()
+        if service.count and not (service.is_store or service.once or service.kind == "stub")
+    ]
+    if count > 1:
+        built = [name for name in programs if "build" in definitions[name] or len(programs) == 1]
+        programs = [
+            name
+            for name in built
+            if definitions[name].get("scale", definitions[name].get("deploy", {}).get("replicas")) != 1
+        ]
+        if not programs:
+            raise ClusterError(
+                "--instances: cannot tell which service to double; give it `deploy: {replicas: 2}`"
+            )
+    return replace(
+        stack,
+        services={
+            **stack.services,
+            **{name: replace(stack.services[name], count=count) for name in programs},
+        },
     )
 
 

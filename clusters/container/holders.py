@@ -22,7 +22,13 @@ from typing import TYPE_CHECKING, Any
 from crosswind.clusters.container import compose_command, compose_copy, private_copies, sidecar
 from crosswind.clusters.container.addresses import addresses_of
 from crosswind.clusters.container.compose_copy import SIDE
-from crosswind.clusters.container.compose_services import Service, Stack, read_stack
+from crosswind.clusters.container.compose_services import (
+    HasInstances,
+    Service,
+    Stack,
+    read_stack,
+    with_instances,
+)
 from crosswind.clusters.container.compose_stubs import CALLS_FOLDER, STUB, with_stubs
 from crosswind.clusters.container.enclosure import HasEnclosure
 from crosswind.clusters.container.engine import Engine
@@ -294,6 +300,8 @@ def stack_of(system: Any, *, is_dry: bool = False) -> Stack:
     key = description.kind, repr((description.compose, description.services, description.may_reach, is_dry))
     if key not in stacks:
         stacks[key] = read_stack(description, is_dry=is_dry)
+        if isinstance(description.source, HasInstances) and description.source.instances:
+            stacks[key] = with_instances(stacks[key], description.source.instances)
         if isinstance(description.source, HasEnclosure) and description.source.stubs:
             stacks[key] = with_stubs(stacks[key], description.source.stubs)
     return stacks[key]

@@ -6,7 +6,7 @@ import inspect
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.system.description import Description
@@ -18,6 +18,13 @@ MOST_OF_A_ROLE = 9
 MOST_NODES = 32
 # No role may have these names. They are the placeholders of commands, and the test's own end of a link.
 RESERVED = ("client", "listen", "address", "name", "directory", "python", "here")
+
+
+@runtime_checkable
+class Instances(Protocol):
+    """A role whose nodes are copies of one service. Each has its own ports, and they first start one after another."""
+
+    def ports_of_instance(self, index: int) -> dict[str, int]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +53,7 @@ class Layout:
         roles = {}
         ports = {}
         for role, part in system.parts.items():
-            for node in _node_names(role, part):
+            for index, node in enumerate(_node_names(role, part)):
                 is_name_of_other_role = node != role and node in system.roles
                 if node in roles or is_name_of_other_role:
                     raise ClusterError(
@@ -54,6 +61,8 @@ class Layout:
                     )
                 roles[node] = role
                 ports[node] = _checked_ports(part.ports or {}, f"ports of role {role}")
+                if isinstance(part.source, Instances):
+                    ports[node] = part.source.ports_of_instance(index)
         if len(roles) > MOST_NODES:
             raise ClusterError(f"the roles have {len(roles)} nodes; at most {MOST_NODES} are supported")
         return cls(roles, ports, _served_nodes(system, roles, ports), equal=len(system.roles) == 1)

@@ -23,6 +23,7 @@ from crosswind.clusters.machine.supervisor_client import last_lines
 from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.user.base import Described, accepts
 from crosswind.clusters.user.clients.client import describe
+from crosswind.clusters.user.layout import Instances
 from crosswind.clusters.user.starting import LOGS, Output, checked, command_of
 from crosswind.system.description import Hook
 from crosswind.system.interface import Node
@@ -73,11 +74,14 @@ class Roles(Described, Supervised):
         """Start the roles in order. A role's `prepare` must succeed before the next role starts."""
         self.logs.start()
         for role, names in self._by_role(self.nodes).items():
+            part = self.description.parts.get(role)
             if role in self.external:  # This is a server that is already running.
                 await self._expect_reachable(role)
+            elif part and isinstance(part.source, Instances):
+                for name in names:  # The first may have to make the schema.
+                    await self.start_nodes([name])
             else:
                 await self.start_nodes(names)
-            part = self.description.parts.get(role)
             if part and part.prepare:
                 await self._wait_until(
                     partial(self._prepare_role, role, part.prepare),
@@ -302,7 +306,10 @@ class Roles(Described, Supervised):
                 if exit_event["node"] == name:
                     await self.logs.read([name], ended=True)
                     log = self._log_tail(name)
-                    hint = self.bind_hint if "already in use" in log.lower() else ""
+                    is_service = isinstance(
+                        self._descriptions[name].source, Instances
+                    )  # It has its own advice.
+                    hint = self.bind_hint if "already in use" in log.lower() and not is_service else ""
                     raise node_ended(
                         name, f"{name} ended with code {exit_event['code']} while starting{hint}{log}"
                     )

@@ -19,6 +19,7 @@ from crosswind.harness.cli.flags import add_jobs, add_seed, add_time_limit
 from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import AppFile, read
+from crosswind.harness.explore.appfile.instances import with_instances
 from crosswind.harness.explore.appfile.search import check_file, describe, explore_file
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.scripted import AT_EXCHANGE
@@ -47,6 +48,7 @@ _HANDLED_HERE = (
     "fail_on",
     "may_reach",
     "no_keep_ports",
+    "instances",
 )
 
 
@@ -89,6 +91,7 @@ def _add_usual_flags(parser: argparse.ArgumentParser) -> None:
     )
     add_time_limit(group, "end after this time, such as 5m", dest="time_limit_s", parse=_positive_duration_s)
     add("-x", "--fail-fast", action="store_true", default=None, help="end at the first new finding")
+    add("--instances", type=int, choices=(1, 2), help="2 starts each service twice, as production may")
     add("--only", metavar="TEXT", help="try only the faults whose line has this text or regular expression")
     add("--skip", metavar="TEXT", help="leave out the faults whose line has it")
     add_jobs(group, "how many clusters work at once, or auto (default 1)", parse=_parse_jobs)
@@ -251,6 +254,8 @@ def _overridden_by_flags(app_file: AppFile, flags: argparse.Namespace) -> AppFil
         accept=flags.accept,
         fail_on=flags.fail_on,
     )
+    if flags.instances:
+        app_file = with_instances(app_file, flags.instances)
     further_hosts = (flags.may_reach or "").replace(",", " ").split()
     may_reach = [*app_file.may_reach, *further_hosts]
 
@@ -270,6 +275,8 @@ def _repeat_command(case: Case, flags: argparse.Namespace, options: dict[str, An
     arguments += [f"--{name}={options[name]}" for name in _REPEATED if name in options]
     if flags.may_reach:
         arguments.append(f"--may-reach={flags.may_reach}")
+    if flags.instances:
+        arguments.append(f"--instances={flags.instances}")
     if flags.no_keep_ports:
         arguments.append("--no-keep-ports")
     if flags.baseline:

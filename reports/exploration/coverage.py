@@ -13,6 +13,7 @@ from crosswind.reports.exploration.result import (
     ORDERS,
     PAIRS,
     TRIAL_VARIABLE,
+    VARIATIONS,
     WITHOUT_EFFECT,
     Exploration,
 )
@@ -28,7 +29,7 @@ def amount(number: int, unit: str) -> str:
 
 def extent(result: Exploration) -> str:
     """Return how far an incomplete search got, such as "212 of 769 trials; first round done"."""
-    counts = [result.account.count(unit) for unit in (FAULTS, PAIRS, ORDERS)]
+    counts = [result.account.count(unit) for unit in (FAULTS, PAIRS, ORDERS, VARIATIONS)]
     tried = sum(unit_count.tried for unit_count in counts)
     untried = sum(unit_count.missed for unit_count in counts)
     parts = [f"{tried:,} of {count(tried + untried, 'trial')}", _first_round(result)]

@@ -14,6 +14,10 @@ class Rule(StrEnum):
     ATOMIC = "atomic"
     SERIAL = "serial"
     ALIVE = "alive"
+    REDELIVERY = "redelivery"
+    REORDERING = "reordering"
+    INSTANCES = "instances"
+    TIMER = "timer"
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +119,7 @@ class Finding:
     parts:   all its differences, also those that look harmless
     aliases: further names that match in `known`, such as those of earlier releases
     gap:     why the trial could not be judged after all
+    is_unasked: whether app.toml has not declared that its trial can happen. It then fails nothing, even with a baseline
     """
 
     rule: Rule
@@ -130,6 +135,7 @@ class Finding:
     parts: list[Part] = field(default_factory=list)
     aliases: list[str] = field(default_factory=list)
     gap: str = ""
+    is_unasked: bool = False
 
     def __post_init__(self) -> None:
         names = map(self.name_in, self.tables or [""])

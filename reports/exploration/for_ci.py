@@ -37,7 +37,7 @@ def by_status(result: Judgement) -> dict[Literal["new", "review", "known"], list
     Findings below --fail-on are to review.
     """
     known_findings = [finding for finding in (*result.findings, *result.to_review) if finding.is_known]
-    to_review = [] if result.accepted else result.new_to_review
+    to_review = [finding for finding in result.new_to_review if finding.is_unasked or not result.accepted]
     return {
         "new": result.causes(result.new_findings),
         "review": result.causes(result.below_fail_on) + result.causes(to_review),

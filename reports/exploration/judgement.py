@@ -81,6 +81,7 @@ class Judgement(Exploration):
     is_recorded: whether the cases come from a recording. Recorded cases are allowed to change no data
     renamed_cases: {the title of a case: (its name, its name in an earlier release)}
     fail_on:     the lowest rank that fails the exploration. None: each does
+    untried:     what production may do and this search has not, each with the setting that adds it
     """
 
     cases: list[CaseResult] = field(default_factory=list)
@@ -96,6 +97,7 @@ class Judgement(Exploration):
     table_use: TableUse = field(default_factory=TableUse)
     renamed_cases: dict[str, tuple[str, str]] = field(default_factory=dict)
     fail_on: Rank | None = None
+    untried: list[str] = field(default_factory=list)
 
     def __repr__(self) -> str:
         return "\n".join([headline(self), *_brief_lines(self.new_findings)])
@@ -210,6 +212,9 @@ class Judgement(Exploration):
     def note(self, *sentences: str) -> None:
         self.notes += [sentence for sentence in dict.fromkeys(sentences) if sentence not in self.notes]
 
+    def note_untried(self, *sentences: str) -> None:
+        self.untried = list(dict.fromkeys([*self.untried, *sentences]))
+
     def first_trial(self, finding: Finding) -> Trial:
         return next(trial for trial in self.trials if f"{trial.case}: {trial.name}" == finding.trials[0])
 
@@ -233,7 +238,7 @@ class Judgement(Exploration):
     def _unaccepted(self) -> list[Finding]:
         findings = [finding for finding in self.findings if not finding.is_known]
         if self.accepted:
-            findings += self.new_to_review
+            findings += [finding for finding in self.new_to_review if not finding.is_unasked]
         return findings
 
     @property
@@ -494,6 +499,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         "In the baseline, but not met by this search; delete what is mended": result.unmet,
         "Not confirmed": _unconfirmed_lines(result),
         "Not judged": [case_line(case) for case in result.cases if case.problem],
+        "Not tried": result.untried,
         "Notes": [*result.warnings, *result.notes, *merged(result), *last_round(result)],
         "Masked, since they vary without faults": [", ".join(result.masks)] if result.masks else [],
         "Not covered": list(map(with_flags, result.gaps)) if names_flags else result.gaps,

@@ -20,7 +20,8 @@ _REPLIES = {
 
 def label(cause: Cause, result: Judgement) -> str:
     """Return the rank of a cause, or "review" if it may be harmless and no baseline makes it count."""
-    return "review" if cause.first.guess and not result.accepted else cause.rank.value
+    counts = result.accepted and not cause.first.is_unasked
+    return "review" if cause.first.guess and not counts else cause.rank.value
 
 
 def overview(cause: Cause, result: Judgement) -> str:
@@ -61,12 +62,15 @@ def _occasions(findings: Sequence[Finding], result: Judgement) -> str:
     actions_of_case = {case.name: case.actions for case in result.cases}
     races: list[list[str]] = []
     faulted: list[str] = []
+    variations: list[str] = []
     undisturbed: list[str] = []
     trials = {f"{trial.case}: {trial.name}": trial for trial in result.trials if trial.finding}
     for finding in findings:
         for trial in (trials[name] for name in finding.trials):
             actions = actions_of_case.get(trial.case, [finding.subject])
-            if finding.subject != "+".join(actions) and finding.rule is Rule.REFUSED:
+            if trial.variation:
+                variations.append(trial.variation)
+            elif finding.subject != "+".join(actions) and finding.rule is Rule.REFUSED:
                 # A refusal that writes is found in passing, in the runs that precede a race.
                 undisturbed.append(finding.subject)
             elif len(actions) > 1 and actions not in races:
@@ -74,7 +78,7 @@ def _occasions(findings: Sequence[Finding], result: Judgement) -> str:
             elif len(actions) == 1:
                 faulted += actions
 
-    occasions = []
+    occasions = [f"when {variation}" for variation in variations[:1]]
     if len(races) > 1:
         occasions.append(f"in races of {_listed(action for race in races for action in race)}")
     elif races:

@@ -32,6 +32,7 @@ SAME_POLL = "each repeats a poll that changed nothing, or a call of a loop that 
 PAIRS = "pairs of faults"
 ORDERS = "orders"
 CASES = "cases"
+VARIATIONS = "variations"
 # Faults that hit a timer after the scenario's checks; and what even a complete exploration takes for granted.
 AT_TIMERS = "faults at timers"
 ASSUMPTIONS = "assumptions"
@@ -245,6 +246,8 @@ class Trial:
     is_repeat: bool = False
     # Whether it is of the last round, and has shown nothing new. The result only counts such a trial.
     is_assumed: bool = False
+    # Of a trial that varies the recording: what happens in it, such as "POST /hook is delivered twice".
+    variation: str = ""
 
     @property
     def name(self) -> str:
@@ -254,7 +257,7 @@ class Trial:
             parts.append(f"{RACE} {self.order}")
         if self.point:
             parts.append(str(self.point))
-        return WITH.join(parts)
+        return WITH.join(parts) or self.variation
 
 
 class _Gaps:

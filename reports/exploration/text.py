@@ -88,7 +88,7 @@ def _headline_of_failures(result: Exploration) -> str:
 
 def line(trial: Trial) -> str:
     """Format a trial as one line, with its outcome, fault, error and notes."""
-    if trial.order:
+    if trial.order or trial.variation:
         cause = trial.name
     elif trial.point:
         cause = f"{trial.point.fault:12} {trial.point.exchange}"

@@ -53,24 +53,25 @@ class Chooser:
         self._recording = recording
         self._rules = rules
         self._account = account
-        self._routes = routes_of(recording.requests)
+        self.routes = routes_of(recording.requests)
         self._masked_routes = masked_routes_of(recording.requests)
         self._statements = frozenset(
-            (route, statement) for request, route in self._routes.items() for statement in request.statements
+            (route, statement) for request, route in self.routes.items() for statement in request.statements
         )
-        self._keyring = Keyring(recording, rules.timeout_s)
+        self.keyring = Keyring(recording, rules.timeout_s)
         self._examples = sorted(self._make_examples(), key=lambda example: example.index)
         # The tables with recorded work that a restart has not brought back.
         self._lost_tables: set[str] = set()
 
-    def cases(self, selected_names: Sequence[str] = ()) -> list[Case]:
-        """Return all cases, or those with the selected names or titles. Raises PlanError."""
+    def cases(
+        self, selected_names: Sequence[str] = (), extend: Callable[[list[Case]], list[Case]] = list
+    ) -> list[Case]:
+        """Return all cases, or those with the selected names or titles. Raises PlanError.
+
+        extend: adds further cases, before the names choose among them
+        """
         self._report_unexplored()
-        groups: dict[object, list[Example]] = defaultdict(list)
-        for example in self._examples:
-            recorded = example.recorded
-            groups[example.action.name, recorded.statements, bool(recorded.changes)].append(example)
-        kinds = list(groups.values())
+        kinds = self._kinds()
 
         cases: list[Case] = []
         for kind in filter(_writes, kinds):
@@ -85,6 +86,7 @@ class Chooser:
                 [example_by_action[action] for action in case.actions if action in example_by_action]
             )
         )
+        cases = extend(cases)
         if not selected_names:
             return cases
 
@@ -98,18 +100,39 @@ class Chooser:
             selected_cases |= {case.title: replace(case, is_named=case.is_likely) for case in matches}
         return list(selected_cases.values())
 
+    def _kinds(self) -> list[list[Example]]:
+        groups: dict[object, list[Example]] = defaultdict(list)
+        for example in self._examples:
+            recorded = example.recorded
+            groups[example.action.name, recorded.statements, bool(recorded.changes)].append(example)
+        return list(groups.values())
+
+    def partners(self) -> list[Case]:
+        """Return a case for each request that is explored, and that a task may therefore race."""
+        return [
+            self._case(example, is_likely=example is kind[0])
+            for kind in self._kinds()
+            for example in _distinct(kind)
+        ]
+
+    def action_of(self, recorded: Recorded) -> Action:
+        """Return the action of any request, also of one that has no case."""
+        actions = (example.action for example in self._examples if example.recorded is recorded)
+        return next(actions, None) or Action(self.routes[recorded], partial(self.keyring.replay, recorded))
+
     def _report_unexplored(self) -> None:
         for name, reason in self._recording.passed.items():
             self._account.leave_out(REQUESTS, f"{name}, not recorded", reason)
         unchanged = Counter(
-            f"{self._routes[request]} -> {request.status}" for request in self._recording.unchanged
+            f"{self.routes[request]} -> {request.status}" for request in self._recording.unchanged
         )
         for name, count in unchanged.items():
             self._account.leave_out(REQUESTS, name, "it changed nothing", Effect.NONE, count)
         if tables := ", ".join(sorted(filter(self._is_main, self._recording.unclaimed))):
             reason = (
                 "it changed while no request was in flight, so that work is not explored. If a worker is late, raise"
-                " quiet_s; if requests go past $URL, give the application $URL as its own address"
+                " quiet_s; if requests go past $URL, give the application $URL as its own address; if a command"
+                " has changed it, name that in `tasks`"
             )
             self._account.leave_out(BLIND_SPOTS, tables, reason)
 
@@ -119,12 +142,12 @@ class Chooser:
         requests += [
             request for request in self._recording.unchanged if request.statements and request.status < "500"
         ]
-        facts = {request: self._main_facts(request) for request in requests}
+        facts = {request: self.main_facts(request) for request in requests}
         indices = {request: index for index, request in enumerate(self._recording.requests)}
         name_counts = Counter[str]()
         # The requests that do real work come first, and so get the lowest numbers.
         requests.sort(key=lambda request: not facts[request])
-        names = _full_names(requests, self._routes, facts)
+        names = _full_names(requests, self.routes, facts)
         masked_names = _full_names(requests, self._masked_routes, facts)
         former_forms = _Forms()
         # {a name in earlier releases: the first of the later names that stands for it}
@@ -133,7 +156,7 @@ class Chooser:
         for request in requests:
             masked_name = masked_names[request]
             # A request whose route has no further fixed word keeps its name, even if others have left that route.
-            name = masked_name if self._routes[request] == self._masked_routes[request] else names[request]
+            name = masked_name if self.routes[request] == self._masked_routes[request] else names[request]
             all_names = {masked_name}
             if facts[request] and request.status < "400":
                 # Earlier releases named a request only by its route and form, and explored only the first request of
@@ -145,7 +168,7 @@ class Chooser:
             name_counts[name] += 1
             yield Example(
                 recorded=request,
-                action=Action(name, partial(self._keyring.replay, request), former_names, masked_name),
+                action=Action(name, partial(self.keyring.replay, request), former_names, masked_name),
                 index=indices[request],
                 number=name_counts[name],
                 shape=shape_of(request.changes, self._rules),
@@ -154,7 +177,7 @@ class Chooser:
 
     def _is_explored(self, write: Recorded) -> bool:
         """Tell whether a request that wrote gets cases. If not, report why."""
-        name = f"{self._routes[write]} -> {write.status}, skipped"
+        name = f"{self.routes[write]} -> {write.status}, skipped"
         if all(
             any(re.search(pattern, change.table) for pattern in self._rules.ignore)
             for change in write.changes
@@ -165,7 +188,7 @@ class Chooser:
             self._account.leave_out(REQUESTS, name, "it wrote and then failed, without any fault")
         return write.status < "500"
 
-    def _main_facts(self, recorded: Recorded) -> list[Fact]:
+    def main_facts(self, recorded: Recorded) -> list[Fact]:
         # A POST may do nothing but renew a time, as a ping does, or set a key that expires.
         facts = work(recorded.changes) if recorded.request.method in READS else Masks().view(recorded.changes)
         return [fact for fact in facts if self._is_main(fact.table)]
@@ -187,9 +210,7 @@ class Chooser:
             is_likely=is_likely,
             recorded_statements=self._statements,
             variant="" if set(numbers) == {"1"} else variant,
-            credentials=CaseCredentials(
-                self._keyring, [example.recorded for example in (*examples, *others)]
-            ),
+            credentials=CaseCredentials(self.keyring, [example.recorded for example in (*examples, *others)]),
         )
 
     def _cases_of_kind(self, kind: list[Example]) -> Iterator[Case]:
@@ -307,14 +328,14 @@ class Chooser:
             for read in reversed(earlier_requests):
                 if work(read.changes):
                     break
-                name = f"{self._routes[read]} then {example.action.name}"
+                name = f"{self.routes[read]} then {example.action.name}"
                 if name in seen_names or not lookups.is_lookup(read, write):
                     continue
                 seen_names.add(name)
                 masked_name = f"{self._masked_routes[read]} then {example.action.previous_name}"
-                perform = partial(lookups.get_or_create, read, write, self._keyring)
+                perform = partial(lookups.get_or_create, read, write, self.keyring)
                 action = Action(name, perform, (masked_name,), masked_name)
-                credentials = CaseCredentials(self._keyring, [read, write])
+                credentials = CaseCredentials(self.keyring, [read, write])
                 case = Case(
                     (action, action), None, frozenset(self._recording.sessions), credentials=credentials
                 )

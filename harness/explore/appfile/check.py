@@ -13,6 +13,7 @@ from crosswind.checkers.words import count
 from crosswind.harness.explore.appfile.confinement import Confinement
 from crosswind.harness.explore.appfile.recorder import settled
 from crosswind.harness.explore.judgement.actions import Answer, Case, Reply
+from crosswind.harness.explore.judgement.production.scripts import Rehearsal
 from crosswind.harness.explore.judgement.replies import answered, with_status
 from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.explore.state import Stores
@@ -78,6 +79,10 @@ class Check:
             print(
                 f"  {name:<{width}}  {shorten(_describe(sample), max(_MIN_CHARACTERS, columns - width - 4))}"
             )
+        if rehearsals := [
+            case.title for case in cases if isinstance(case, Rehearsal) and not case.declaration
+        ]:
+            print(f"  and, beyond the estimate: {'; '.join(rehearsals)}")
         races = [case for case in cases if len(case.actions) > 1]
         singles = [case for case in cases if len(case.actions) == 1 and self.has_faults]
         first_round_s = start_s

@@ -142,7 +142,10 @@ def _role(service: Service, further_ports: Sequence[int]) -> StoreRole | Service
     # A further port is named by its number in the container. Commands know it by its published number.
     named_ports = {str(port): service.published.get(port, port) for port in further_ports}
     return ServiceRole(
-        "", first_port, named_ports={"main": first_port or 0, **named_ports} if named_ports else {}
+        "",
+        first_port,
+        named_ports={"main": first_port or 0, **named_ports} if named_ports else {},
+        instances=service.count,
     )
 
 

@@ -34,6 +34,7 @@ from crosswind.reports.account import Effect
 from crosswind.reports.words import visible
 from crosswind.system.interface import Address
 
+TASK = "tasks."
 PREPARE = "`prepare`"
 RECORDED = "the recorded command"
 SETUP = "`setup` of "
@@ -209,7 +210,10 @@ class Confinement:
             is_recorded=program == RECORDED,
             has_view=role not in file.stores,
             # Without services, the commands are the application, and their files are its work.
-            notes_writes=bool(file.services) and caller == CLIENT and program != PREPARE,
+            notes_writes=bool(file.services)
+            and caller == CLIENT
+            and program != PREPARE
+            and not program.startswith(TASK),
         )
 
     def _redirects(self, role: str, addresses: Mapping[str, Address]) -> dict[str, str]:

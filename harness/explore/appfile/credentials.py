@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
+from http.client import HTTPResponse
 from urllib.parse import quote, quote_plus, unquote
 
 from crosswind.harness.explore.appfile.recorder import Recorded, Recording, settled, work
@@ -61,6 +62,23 @@ class Keyring:
         return replay(
             _with_credentials(self._current.values, recorded.request), recorded.status, self._timeout_s, app
         )
+
+    def follow(self, recorded: Recorded, tokens: dict[str, str] | None, app: App) -> Reply:
+        """Replay a request as a part of the whole recording.
+
+        tokens: {a recorded credential: its value in this replay}, which each reply adds to. None keeps the recorded
+        """
+        if tokens is None:
+            return replay(recorded.request, recorded.status, self._timeout_s, app)
+        supplied = self.supplied(self._recording.requests)
+
+        def note_tokens(response: HTTPResponse, body: bytes) -> None:
+            for location, value in tokens_of(response, body).items():
+                if (recorded, location) in supplied:
+                    tokens[recorded.tokens[location]] = value
+
+        request = _with_credentials(tokens, recorded.request)
+        return replay(request, recorded.status, self._timeout_s, app, note_tokens)
 
     def expire(self) -> None:
         age_s = time.monotonic() - self._current.at_s

@@ -70,6 +70,7 @@ class ServiceRole:
     port:        its first port
     named_ports: all its ports, if the file gives them names
     variables:   those of Crosswind's variables that the program gets; None for all
+    instances:   how often it runs; None for once, unless --instances says otherwise
     """
 
     run: str
@@ -79,6 +80,7 @@ class ServiceRole:
     env: Mapping[str, str] = field(default_factory=dict)
     named_ports: Mapping[str, int] = field(default_factory=dict)
     variables: Sequence[str] | None = None
+    instances: int | None = None
 
     def endpoints(self, name: str) -> dict[str, int]:
         """Return {endpoint: port} for each port of the service with this name."""
@@ -99,6 +101,7 @@ class Composed:
     start_s: float
     stubs: Mapping[str, Path] = field(default_factory=dict)
     enclosure: Enclosure | None = None
+    instances: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,6 +125,15 @@ class AppFile:
     kept_ports: Collection[int] = ()
     may_reach: Sequence[str] = ()
     may_write: Sequence[str] = ()
+    deliveries: Sequence[str] = ()
+    any_order: Sequence[str] = ()
+    timers: bool | float | None = None
+    tasks: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def doubled(self) -> list[str]:
+        """Return the services that have a second instance."""
+        return [name for name, service in self.services.items() if (service.instances or 1) > 1]
 
     @property
     def here(self) -> Path:
@@ -136,10 +148,10 @@ class AppFile:
         return {name: role for name, role in self.roles.items() if isinstance(role, StoreRole)}
 
     def scripts(self) -> dict[str, str]:
-        """Return {TOML key: script} for `prepare` and for each entry of `commands`."""
-        return {"prepare": self.prepare} | {
-            f"commands.{name}": script for name, script in self.commands.items()
-        }
+        """Return {TOML key: script} for `prepare` and for each entry of `commands` and `tasks`."""
+        commands = {f"commands.{name}": script for name, script in self.commands.items()}
+        tasks = {f"tasks.{name}": script for name, script in self.tasks.items()}
+        return {"prepare": self.prepare} | commands | tasks
 
     def settings(self) -> Iterator[tuple[str, str]]:
         """Yield (TOML key, text) for each service's `run` and `setup` commands and environment variables."""
@@ -215,6 +227,18 @@ _COMPOSE_KEYS: _Keys = {
     "stubs": (_is_hosts, 'a list of host names, such as ["api.stripe.com"]'),
     "keep_ports": (lambda value: type(value) is bool, "true or false"),
 }
+_PRODUCTION_KEYS: _Keys = {
+    "deliveries": (_is_texts, 'a list of requests or workers, such as ["POST /webhooks/*"]'),
+    "any_order": (
+        lambda value: type(value) is bool or _is_texts(value),
+        'true for all `deliveries`, or a list of requests, such as ["POST /webhooks/*"]',
+    ),
+    "timers": (
+        lambda value: type(value) is bool or _is_seconds(value),
+        "true, false, or the period of the slowest timer in seconds",
+    ),
+    "tasks": (_is_table, 'lines such as tasks.cleanup = "python manage.py cleanup"'),
+}
 KEYS: _Keys = {
     "roles": (_is_table, 'lines such as roles.db = "postgres"'),
     "commands": (_is_table, 'lines such as commands.pay = "curl -X POST $URL/pay"'),
@@ -249,6 +273,7 @@ KEYS: _Keys = {
         'a Compose file or a list of them, such as "compose.yml"',
     ),
     **_COMPOSE_KEYS,
+    **_PRODUCTION_KEYS,
 }
 SERVICE_KEYS: _Keys = {
     "run": _SHELL,
@@ -263,6 +288,7 @@ SERVICE_KEYS: _Keys = {
     ),
     "env": _ENV,
     "variables": (_is_texts, 'a list of the variables that it gets from Crosswind, such as ["HOST", "PORT"]'),
+    "instances": (lambda value: type(value) is int and value in (1, 2), "1 or 2"),
 }
 STORE_KEYS: _Keys = {
     "store": (lambda value: value in STORES, "one of " + ", ".join(f'"{store}"' for store in STORES)),
@@ -311,7 +337,10 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     shared_env = _env("env", table.get("env", {}))
     roles = {name: _role(name, value, path.parent) for name, value in table.get("roles", {}).items()}
     _expect_distinct_variables(roles)
-    _check_commands(table.get("commands", {}))
+    _check_commands("commands", table.get("commands", {}))
+    _check_commands("tasks", table.get("tasks", {}))
+    if shared_names := table.get("tasks", {}).keys() & table.get("commands", {}).keys():
+        raise PlanError(f"tasks.{min(shared_names)}: a command has this name too; rename one")
 
     services = {name: role for name, role in roles.items() if isinstance(role, ServiceRole)}
     servers = [name for name, service in services.items() if service.port]
@@ -345,7 +374,23 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
         compose=compose,
         may_reach=_as_list(table.get("may_reach", [])),
         may_write=_as_list(table.get("may_write", [])),
+        deliveries=_as_list(table.get("deliveries", [])),
+        any_order=_any_order(table, services),
+        timers=table.get("timers"),
+        tasks=table.get("tasks", {}),
     )
+
+
+def _any_order(table: Mapping[str, Any], services: Collection[str]) -> list[str]:
+    """Return the names of the requests that may come in any order. Raises PlanError."""
+    if table.get("any_order") is not True:
+        return _as_list(table.get("any_order") or [])
+    requests = [name for name in _as_list(table.get("deliveries", [])) if name not in services]
+    if not requests:
+        raise PlanError(
+            'any_order: true needs requests in `deliveries`; or list them, as in ["POST /webhooks/*"]'
+        )
+    return requests
 
 
 def _expect_distinct_variables(roles: Mapping[str, StoreRole | ServiceRole]) -> None:
@@ -394,18 +439,20 @@ def _ready(name: str, service: ServiceRole, *, is_entry: bool) -> str | ReadyUrl
     return ReadyUrl(ports_by_origin[url[1]], quote(target, safe=string.punctuation))
 
 
-def _check_commands(commands: Mapping[str, object]) -> None:
+def _check_commands(key: str, commands: Mapping[str, object]) -> None:
     for name, command in commands.items():
         # TOML puts every key below the heading [commands] into that table. A misplaced top-level key must not be run.
         # Two names were free for commands before they became keys, so their values tell which is meant.
         is_key = {"baseline": str(command).endswith(".toml"), "env": _is_table(command)}.get(
             name, name in KEYS
         )
+        if name in _PRODUCTION_KEYS:  # So were these.
+            is_key = not _is_text(command)
         if is_key:
-            raise PlanError(f"commands.{name}: {_misplaced(name)}, or rename the command")
+            raise PlanError(f"{key}.{name}: {_misplaced(name)}, or rename the command")
         if not re.fullmatch(r"\w[\w-]{0,60}", name):
-            raise PlanError(f"commands.{name!r}: expected a name of letters, digits, - and _")
-        _check("commands.", {name: command}, {name: _SHELL})
+            raise PlanError(f"{key}.{name!r}: expected a name of letters, digits, - and _")
+        _check(f"{key}.", {name: command}, {name: _SHELL})
 
 
 def _rules(path: Path, table: Mapping[str, Any]) -> Rules:
@@ -509,7 +556,7 @@ def _env(key: str, table: Mapping[str, object]) -> dict[str, str]:
         is_valid_name = re.fullmatch(r"[^=\0]+", setting)
         is_valid_value = isinstance(value, str | int | float) and "\0" not in str(value)
         # TOML puts every key below the heading [env] into that table.
-        if key == "env" and setting in KEYS:
+        if key == "env" and setting in KEYS and not (setting in _PRODUCTION_KEYS and isinstance(value, str)):
             raise PlanError(f"{key}.{setting}: {_misplaced(setting)}")
         if not (is_valid_name and is_valid_value):
             raise PlanError(f"{key}.{setting}: expected a variable name with a quoted string as its value")

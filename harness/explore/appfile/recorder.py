@@ -17,6 +17,7 @@ from threading import Lock, Thread
 from crosswind.harness.explore.appfile.checks import Query, queries_in
 from crosswind.harness.explore.appfile.replay import READS, WITH_ERROR, Request, status_of
 from crosswind.harness.explore.appfile.tokens import COOKIE, tokens_of
+from crosswind.harness.explore.judgement.messages import SQL_WRITE, has_written, writers_in
 from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.explore.state import Fact, Masks, Snapshot, State, StoreError, Stores
 from crosswind.harness.scripted import App
@@ -29,6 +30,7 @@ MAX_WAIT_S = 60.0
 # How long the stores may go on changing after a request.
 MAX_SETTLING_S = 5.0
 _POLL_S = 0.05
+_ACKNOWLEDGEMENT = re.compile(r"(?i)\b(X?ACK|LREM)\b")
 # Replies are kept only to recognise a lookup that found nothing, and such a reply is short.
 _MAX_KEPT_BYTES = 4096
 STREAM = "its reply is a stream or a long poll, which was passed on and cannot be replayed"
@@ -45,6 +47,8 @@ class Recorded:
     statements: the queries and calls that the application made for it, without their values
     tokens:     the values of the response that may be credentials
     queries:    its requests to databases, in their order
+    at_reply:   the state when it was answered, if its work went on afterwards
+    writers:    the roles that have written something meanwhile
     """
 
     request: Request
@@ -56,6 +60,8 @@ class Recorded:
     text: str | None = None
     tokens: Mapping[str, str] = field(default_factory=dict)
     queries: tuple[Query, ...] = ()
+    at_reply: Snapshot | None = None
+    writers: frozenset[str] = frozenset()
 
     @cached_property
     def may_log_in(self) -> bool:
@@ -82,7 +88,9 @@ class Recording:
     """The record of the requests that went through the recorder.
 
     passed:    {request name: reason} for the requests that could not be recorded
-    unclaimed: the tables that changed while no request was in flight
+    unclaimed: the tables that changed while no request was in flight. before_unclaimed: the requests before that
+    direct_writes: the stores to which the recorded command has written by itself
+    acknowledgers: the roles that have acknowledged a job
     """
 
     seen: int = 0
@@ -93,6 +101,9 @@ class Recording:
     began_s: float = field(default_factory=time.monotonic)
     last_outcome: Outcome | None = None
     first_failure: Outcome | None = None
+    before_unclaimed: set[Recorded] = field(default_factory=set)
+    direct_writes: set[str] = field(default_factory=set)
+    acknowledgers: set[str] = field(default_factory=set)
 
     def note(self, outcome: Outcome) -> None:
         self.last_outcome = outcome
@@ -170,10 +181,25 @@ class Recorder:
         if self._error:
             raise self._error
         self.recording.passed |= {request.name(): STREAM for request in self._overtaken}
-        self.recording.unclaimed |= {
-            fact.table for fact in work(settled(self._stores, self._last_snapshot, self._quiet_s))
-        }
+        self._note_unclaimed(settled(self._stores, self._last_snapshot, self._quiet_s))
+        self._note_traffic()
         return self.recording
+
+    def _note_unclaimed(self, changes: State) -> None:
+        if facts := work(changes):
+            self.recording.unclaimed |= {fact.table for fact in facts}
+            self.recording.before_unclaimed.update(self.recording.writes[-1:])
+
+    def _note_traffic(self) -> None:
+        """Note what the exchanges since the last request began say about the recorded command and the workers."""
+        self._traffic.read()
+        for message in self._traffic.messages:
+            if message.protocol.startswith("http"):
+                continue
+            if message.source == CLIENT and (has_written(message) or SQL_WRITE.search(message.label)):
+                self.recording.direct_writes.add(message.target)
+            elif message.protocol in ("redis", "amqp") and _ACKNOWLEDGEMENT.search(message.label):
+                self.recording.acknowledgers.add(message.source)
 
     def record(self, request: Request, fetch: Callable[[], Fetched]) -> Fetched:
         """Pass a request on by `fetch`, and note what it has done."""
@@ -190,9 +216,10 @@ class Recorder:
                 raise ConnectionAbortedError
             # What has changed since the last request ended belongs to no request.
             if late_changes := self._stores.read(since=self._last_snapshot):
-                self.recording.unclaimed |= {fact.table for fact in work(late_changes)}
+                self._note_unclaimed(late_changes)
                 self._last_snapshot = self._stores.snapshot()
 
+            self._note_traffic()
             self._traffic.begin()
             fetching = _in_thread(fetch)
             is_slow = not wait([fetching], self._max_wait_s(request)).done
@@ -252,6 +279,8 @@ class Recorder:
             return
         before = self._last_snapshot
         changes = self._stores.read(since=self._last_snapshot)
+        at_reply = self._stores.snapshot() if changes else before
+        work_at_reply = work(changes)
         # A read that has done no work has started no background job, so there is nothing to wait for.
         if request.method not in READS or work(changes):
             changes = self._after_jobs(before)
@@ -281,6 +310,8 @@ class Recorder:
             text,
             tokens_of(response, body),
             queries_in(self._traffic.messages),
+            at_reply=at_reply if work(changes) != work_at_reply else None,
+            writers=writers_in(self._traffic.messages),
         )
         self.recording.requests.append(recorded)
         if changes:

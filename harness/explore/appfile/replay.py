@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import http.client
 import socket
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from html.parser import HTMLParser
 from urllib.parse import parse_qsl, unquote
@@ -119,7 +119,13 @@ def status_of(response: http.client.HTTPResponse, body: bytes) -> str:
     return status + WITH_ERROR if has_error else status
 
 
-def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -> Reply:
+def replay(
+    request: Request,
+    recorded_status: str,
+    timeout_s: float,
+    app: App,
+    on_response: Callable[[http.client.HTTPResponse, bytes], None] | None = None,
+) -> Reply:
     """Send a recorded request again, and return its reply.
 
     The reply is a success if it has the recorded status, or if both statuses are 2xx. If the request was refused in
@@ -141,6 +147,8 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
     if is_cut_off:
         return Reply(Answer.ERROR, "with a broken connection")
 
+    if on_response:
+        on_response(response, body)
     status = status_of(response, body)
     are_both_2xx = status.startswith("2") and recorded_status.startswith("2")
     # A request that was refused in the recording may work from another state, with a status that is not known.

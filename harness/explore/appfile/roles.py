@@ -15,12 +15,14 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.environment import WEB_PROXIES, inherited_environment
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile import readiness, variables
 from crosswind.harness.explore.appfile.confinement import SETUP, Confinement
 from crosswind.harness.explore.appfile.dumps import store
 from crosswind.harness.explore.appfile.file import AppFile, ReadyUrl, ServiceRole, StoreRole, endpoint
+from crosswind.harness.explore.appfile.instances import cannot_run_twice, second_ports
 from crosswind.harness.explore.appfile.startup import Stage, Startup
 from crosswind.harness.explore.appfile.urls import UNSET
 from crosswind.system.interface import Address, Node, Start
@@ -126,28 +128,43 @@ class _Service(Program):
             env=role.env,
             ready=role.ready if isinstance(role.ready, str) else self._is_ready,
             restart=True,
+            count=role.instances or 1,
         )
         self.here = file.here.resolve()
+        taken = [
+            port for other, service in file.services.items() for port in service.endpoints(other).values()
+        ]
+        self._second_ports = second_ports(role, self.ports, taken) if self.count > 1 else {}
 
         for port in self.ports.values():
             _expect_free(f"{file.path}: roles.{name}.port", port)
         # The names of the variables do not depend on the addresses.
         anywhere = Address("127.0.0.1:1")
         endpoints = [key for other, service in file.services.items() for key in service.endpoints(other)]
-        offered = sorted(self._offered(dict.fromkeys([*file.stores, *endpoints], anywhere), anywhere.host))
+        offered = sorted(
+            self._offered(dict.fromkeys([*file.stores, *endpoints], anywhere), anywhere.host, self.ports)
+        )
         if unknown_names := set(role.variables or ()).difference(offered):
             raise PlanError(
                 f"{file.path}: roles.{name}.variables: Crosswind has no variable {min(unknown_names)!r};"
                 f" choose from {', '.join(offered)}, and put your own into `env`"
             )
 
+    def ports_of_instance(self, index: int) -> dict[str, int]:
+        return self._second_ports if index else self.ports
+
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
         """Return how to start the service: with the roles' addresses in its variables, and confined if possible."""
-        addresses = addresses_of(self._file, nodes)
+        is_second = _is_second(node)
+        # Each instance calls the same instance of the other services, so that a request stays on its side.
+        nodes = sorted(nodes, key=lambda other: _is_second(other) != is_second)
+        addresses = addresses_of(self._file, reversed(nodes))
         host = next((address.host for address in node.listen.values()), "")
-        offered = self._offered(addresses, host)
+        offered = self._offered(addresses, host, self.ports_of_instance(is_second))
         guards = variables.guards(self._file, addresses)
         start = super().start(node, nodes)
+        if is_second:
+            start = replace(start, setup=())
         env = guards | offered
         # A value may extend the PATH, as in "$HERE/bin:$PATH".
         known_values = env | {"PATH": self._environment()["PATH"]}
@@ -161,8 +178,9 @@ class _Service(Program):
         )
         if self._startup:
             names = (offered.keys() | guards.keys()) - withheld - set(self._role.env)
-            advice = _advice_on_variables(node.role, names)
-            self._startup.begin(Stage(partial(self._step, node), node.directory, advice))
+            advice = cannot_run_twice(node.role) if is_second else _advice_on_variables(node.role, names)
+            step = (lambda: f"the second instance of {node.role}") if is_second else partial(self._step, node)
+            self._startup.begin(Stage(step, node.directory, advice))
 
         start = replace(start, env=env)
         if self._confinement:
@@ -174,11 +192,15 @@ class _Service(Program):
             )
         return start
 
-    def _offered(self, addresses: Mapping[str, Address], host: str) -> dict[str, str]:
+    def _offered(
+        self, addresses: Mapping[str, Address], host: str, ports: Mapping[str, int]
+    ) -> dict[str, str]:
         """Return the variables from which the service may choose. host: where it listens"""
         env = variables.of_roles(self._file, addresses, self._fronts)
         if self._role.port:
-            env |= variables.of_listener(host, self._role.port, self._role.named_ports)
+            env |= variables.of_listener(
+                host, next(iter(ports.values())), ports if self._role.named_ports else {}
+            )
         return env
 
     def _end_of_setup(self, node: Node) -> Path:
@@ -187,15 +209,21 @@ class _Service(Program):
         return folder / f"setup-{hash(node.directory)}.done"
 
     def _is_in_setup(self, node: Node) -> bool:
-        return bool(self._role.setup) and not self._end_of_setup(node).exists()
+        return bool(self._role.setup) and not _is_second(node) and not self._end_of_setup(node).exists()
 
     def _is_ready(self, node: Node) -> bool:
         """Tell whether the service works. Raises ClusterError, and any error of a request to its `ready` URL."""
-        if self._is_in_setup(node) or not all(readiness.listens(node, port) for port in self.ports.values()):
+        ports = dict(zip(self.ports.values(), self.ports_of_instance(_is_second(node)).values(), strict=True))
+        for usual_port, port in ports.items():
+            if port != usual_port and readiness.listens(node, usual_port):
+                raise ClusterError(f"{node.name} listens on port {usual_port}, but its $PORT is {port}")
+        if self._is_in_setup(node) or not all(readiness.listens(node, port) for port in ports.values()):
             return False
         if not isinstance(self._role.ready, ReadyUrl):
             return True
-        self._ready_status = readiness.status_at(self._role.ready, node)
+        self._ready_status = readiness.status_at(
+            replace(self._role.ready, port=ports[self._role.ready.port]), node
+        )
         return self._ready_status < 400
 
     def _step(self, node: Node) -> str:
@@ -214,6 +242,10 @@ class _Service(Program):
         if self.ports:
             return f"{node.role} to listen on port {' and '.join(map(str, self.ports.values()))}"
         return f"{node.role} to start"
+
+
+def _is_second(node: Node) -> bool:
+    return node.name == f"{node.role}-2"
 
 
 def _advice_on_variables(role: str, names: Iterable[str]) -> str:

@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, NoReturn
 
 from crosswind._log import open_waits
@@ -24,6 +25,9 @@ from crosswind.harness.explore.appfile.check import Check, conclude
 from crosswind.harness.explore.appfile.confinement import PREPARE, Confinement
 from crosswind.harness.explore.appfile.file import AppFile, role_and_port
 from crosswind.harness.explore.appfile.front import Front
+from crosswind.harness.explore.appfile.histories import CommandHistory, RecordedHistory
+from crosswind.harness.explore.appfile.instances import cannot_run_twice
+from crosswind.harness.explore.appfile.production import Production
 from crosswind.harness.explore.appfile.recorder import Recorded, Recorder
 from crosswind.harness.explore.appfile.startup import Stage, Startup
 from crosswind.harness.explore.judgement.actions import Case, Rules
@@ -116,11 +120,23 @@ class _Search:
     cases: _Cases
     rules: Rules
     confinement: Confinement
+    production: Production
 
     def run(self, cases: _Cases, repeat: Callable[[Case], str], options: Mapping[str, Any]) -> Judgement:
+        def on_start(result: Judgement) -> None:
+            self.production.report_to(result)
+            if "on_start" in options:
+                options["on_start"](result)
+
         watch = self.confinement.watch
         return explore_cases(
-            self.system, cases, self.rules, title=self.title, command=repeat, watch=watch, **options
+            self.system,
+            cases,
+            self.rules,
+            title=self.title,
+            command=repeat,
+            watch=watch,
+            **{**options, "on_start": on_start},
         )
 
 
@@ -145,11 +161,14 @@ def _prepared(
         stack.enter_context(startup.explaining())
 
         commands = shell.Shell(file, confinement if sys.platform == "linux" else None)
+        production = Production(file, list(map(commands.task, file.tasks)))
         session = None
         if recorded is not None:
-            session = _RecordingSession(file, commands, recorded, dict(_listeners(file, stack)), names)
+            session = _RecordingSession(
+                file, commands, recorded, dict(_listeners(file, stack)), names, production
+            )
             stack.callback(session.front.close)
-        cases: _Cases = session.cases if session else _of_commands(file, commands, names)
+        cases: _Cases = session.cases if session else _of_commands(file, commands, names, production)
 
         def prepare(app: App) -> None:
             startup.begin(Stage(lambda: PREPARE))
@@ -163,7 +182,20 @@ def _prepared(
             system = roles.system(file, session.addresses if session else {}, confinement, startup)
             for name, value in urls.inherited_urls(file).items():
                 print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
-        yield _Search(str(file.path), system, cases, replace(file.rules, prepare=prepare), confinement)
+        yield _Search(
+            str(file.path), system, cases, replace(file.rules, prepare=prepare), confinement, production
+        )
+
+
+def _expect_both_instances(file: AppFile, app: App) -> None:
+    """Raise PlanError if an instance keeps exiting. A worker counts as started before it can find a lock taken."""
+    for role in file.doubled:
+        exited = [entry["node"] for entry in app.restarts if app.roles[entry["node"]] == role]
+        if len(set(exited)) == 1:
+            last_line = app.output(exited[0]).strip().rpartition("\n")[2]
+            raise PlanError(
+                f"{exited[0]} has exited: {last_line or 'it printed nothing'}\n{cannot_run_twice(role)}"
+            )
 
 
 def _newest_wait() -> str:
@@ -190,11 +222,13 @@ def describe(file: AppFile) -> None:
                 kind = "server"
             else:
                 kind = "worker"
-            print(f"  {name}  {kind}")
+            print(f"  {name}  {kind}, 2 instances" if name in file.doubled else f"  {name}  {kind}")
     print(f"$URL would lead to {next(iter(file.entries), 'no service')}. Nothing was started.")
 
 
-def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> list[Case]:
+def _of_commands(
+    file: AppFile, commands: shell.Shell, names: Sequence[str], production: Production
+) -> list[Case]:
     if file.compose and file.path.suffix != ".toml":
         raise PlanError(
             f"{file.path}: say what to explore: use `-- COMMAND` to record a test or a script,"
@@ -205,9 +239,8 @@ def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> 
             f'{file.path}: commands: missing; add one, such as commands.pay = "curl -X POST $URL/pay", or record'
             " requests with `-- COMMAND` or --record"
         )
-    return of_commands(
-        {commands.action(name): script for name, script in file.commands.items()}, names, file.path
-    )
+    scripts = {commands.action(name): script for name, script in file.commands.items()}
+    return of_commands(scripts, names, file.path, partial(production.extend, CommandHistory(scripts)))
 
 
 def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str, socket.socket]]:
@@ -236,6 +269,7 @@ class _RecordingSession:
         command: Sequence[str],
         listeners: Mapping[str, socket.socket],
         names: Sequence[str],
+        production: Production,
     ) -> None:
         """Prepare a session. Raises PlanError if the command's program does not exist.
 
@@ -247,6 +281,7 @@ class _RecordingSession:
         self._commands = commands
         self._listeners = listeners
         self._names = names
+        self._production = production
         # {endpoint: the address at which the recorded command reaches it}
         self.addresses = {
             endpoint: Address("{}:{}".format(*listener.getsockname()))
@@ -304,7 +339,11 @@ class _RecordingSession:
             print(problem, *evidence, sep="\n  ", flush=True)
             if recording.writes:
                 print("The requests so far can be explored, but the result cannot be a pass.", flush=True)
-        cases = Chooser(recording, rules, account).cases(self._names)
+        _expect_both_instances(self._file, app)
+        chooser = Chooser(recording, rules, account)
+        cases = chooser.cases(
+            self._names, partial(self._production.extend, RecordedHistory(recording, chooser))
+        )
         for entry in account:
             # Print the requests that were left out for harmless reasons. The final summary lists the real gaps.
             if entry.unit == REQUESTS and not entry.is_gap:

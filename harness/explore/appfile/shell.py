@@ -19,16 +19,18 @@ from crosswind.clusters.machine import process_tree
 from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile import compose
-from crosswind.harness.explore.appfile.confinement import PREPARE, RECORDED, Confinement
+from crosswind.harness.explore.appfile.confinement import PREPARE, RECORDED, TASK, Confinement
 from crosswind.harness.explore.appfile.diagnosis import advice_on_prepare
 from crosswind.harness.explore.appfile.file import AppFile
 from crosswind.harness.explore.appfile.reply_errors import body_has_error
 from crosswind.harness.explore.appfile.roles import addresses_of
 from crosswind.harness.explore.appfile.urls import OVERRIDING, UNSET
-from crosswind.harness.explore.appfile.variables import variables
+from crosswind.harness.explore.appfile.variables import expand, variables
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, folder
+from crosswind.harness.explore.judgement.production.routing import SecondInstances
 from crosswind.harness.scripted import App
 from crosswind.system.interface import Address
+from crosswind.system.program import Program
 
 MAX_OUTPUT_BYTES = 1_000_000
 # Files up to this size are copied into the commands' folder, since a command may write them, as it does a cookie jar.
@@ -103,7 +105,9 @@ class Shell:
 
     def variables(self, app: App, fronts: Mapping[str, Address] | None = None) -> dict[str, str]:
         """Return a command's variables. fronts: {endpoint: its recorder's address}, if the command is recorded"""
-        addresses = self.addresses(app) | compose.published(self._file, app) | dict(fronts or {})
+        # A published port leads to the first instance.
+        published = {} if isinstance(app, SecondInstances) else compose.published(self._file, app)
+        addresses = self.addresses(app) | published | dict(fronts or {})
         return variables(self._file, addresses) | (compose.variables(app) if self._file.compose else {})
 
     def directory(self, app: App) -> Path:
@@ -196,6 +200,35 @@ class Shell:
 
         return Action(name, perform)
 
+    def task(self, name: str) -> Action:
+        """Wrap the named task in an `Action`. Nobody reads its output, so that is not compared."""
+        key = TASK + name
+
+        def perform(app: App) -> Reply:
+            script = f'cd "$HERE"\n{self._file.tasks[name]}'
+            code, _, errors = self._run(app, key, script, self._file.rules.timeout_s)
+            if code and key not in self._checked_commands:
+                print(f"{key} exits with {code}: {_last_lines(errors) or 'it printed no error'}", flush=True)
+            self._checked_commands.add(key)
+            if code is None:
+                return Reply(Answer.NONE)
+            return Reply(Answer.ERROR, f"exit {code}") if code else Reply(Answer.SUCCESS)
+
+        return Action(name, perform, is_task=True)
+
+    def _task_variables(self, app: App) -> dict[str, str]:
+        """Return the variables of a task. It is a part of the application, so it has the `env` of the main service."""
+        env = self.variables(app)
+        services = self._file.services
+        role = next((name for name in (*self._file.entries, *services) if name in services), None)
+        if role and not self._file.compose:
+            program = Program((), env=services[role].env)
+            program.here = self._here
+            settings = program.start(app.node(role), list(map(app.node, app.names))).env
+            known_values = env | {"PATH": os.environ.get("PATH", os.defpath)}
+            env |= {name: expand(str(text), known_values) for name, text in settings.items()}
+        return self._confinement.sandbox(app.directory).view.environment(env) if self._confinement else env
+
     def _run(self, app: App, program: str, script: str, timeout_s: float) -> tuple[int | None, str, str]:
         """Run a script, and return its exit code (None after a timeout), stdout and stderr.
 
@@ -208,7 +241,7 @@ class Shell:
             tempfile.TemporaryFile() as errors,
         ):
             command = ["bash", "-ec", script]
-            env = self.variables(app)
+            env = self._task_variables(app) if program.startswith(TASK) else self.variables(app)
             directory = self.directory(app)
             if self._confinement:
                 sandbox = self._confinement.sandbox(app.directory)

@@ -37,6 +37,8 @@ The way from a request to the report
 7. `CaseSource` adds the trial to the `Judgement`, from which the report is written. After the search,
    `late_watch.py` looks for work that timers do much later.
 
+`production/` varies the recording itself: it repeats and reorders deliveries, and adds instances, timers and tasks.
+
 To add a rule, write a function like `rules.alive.answers_despite_fault`, give it a name in the enum `Rule`, and list
 it in `rules/__init__.py`. Its findings get their controls and their confirmation from the loop. To add a kind of
 trial, compose the existing experiments as `trials/race.py` does, and call it from `trials.running.run_trial`.

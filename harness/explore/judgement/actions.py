@@ -46,12 +46,14 @@ class Action:
         If there is no reply within `Rules.timeout_s`, it returns `Answer.NONE`
     former_names: what earlier releases called the action, so that their names in `known` still match
     previous_name: the one of these that a baseline may have
+    is_task: whether nobody waits for its work, so that it may leave that to a concurrent or a later run
     """
 
     name: str
     perform: Callable[[App], Reply]
     former_names: tuple[str, ...] = ()
     previous_name: str = ""
+    is_task: bool = False
 
 
 class Credentials(Protocol):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import statistics
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
@@ -21,6 +21,8 @@ from crosswind.harness.explore.judgement.accepting import close_baseline, open_b
 from crosswind.harness.explore.judgement.actions import Case, Rules
 from crosswind.harness.explore.judgement.application import Application
 from crosswind.harness.explore.judgement.late_watch import LateWatch
+from crosswind.harness.explore.judgement.production.scripts import Rehearsal
+from crosswind.harness.explore.judgement.production.source import RehearsalSource
 from crosswind.harness.explore.judgement.settings import Settings, check_rules
 from crosswind.harness.explore.judgement.side_effects import SideEffects, Watch
 from crosswind.harness.explore.judgement.source import CaseSource, Shared
@@ -45,6 +47,7 @@ from crosswind.harness.explore.state.stores import expect_drivers
 from crosswind.harness.scripted import App, start
 from crosswind.harness.scripted.clusters import links_to_decrypt
 from crosswind.reports.account import Account, Effect
+from crosswind.reports.exploration.finding import Rule
 from crosswind.reports.exploration.judgement import Judgement, full_summary, summary
 from crosswind.reports.exploration.order import RACE
 from crosswind.reports.exploration.result import (
@@ -164,10 +167,11 @@ def search_cases(
             faults is None,
         )
         sources, ending = list[CaseSource](), ExitStack()
-        ending.callback(_end, shared, sources, folder)
+        rehearsals: dict[str, RehearsalSource] = {}
+        ending.callback(_end, shared, sources, rehearsals, folder)
         try:
             with ending:
-                search = partial(_search, shared, cases, sizes, job_count, sources)
+                search = partial(_search, shared, cases, sizes, job_count, sources, rehearsals)
                 search_within(limits, search, result, ending.close)
         except StoreError as error:
             raise PlanError(str(error)) from None
@@ -175,7 +179,12 @@ def search_cases(
     return result
 
 
-def _end(shared: Shared, sources: Sequence[CaseSource], folder: Path | None) -> None:
+def _end(
+    shared: Shared,
+    sources: Sequence[CaseSource],
+    rehearsals: Mapping[str, RehearsalSource],
+    folder: Path | None,
+) -> None:
     """Complete the account, and only then look for the lines of the findings, which must not add to it."""
     application = shared.application
     result = shared.result
@@ -185,6 +194,9 @@ def _end(shared: Shared, sources: Sequence[CaseSource], folder: Path | None) -> 
         else []
     )
     trials = [result.first_trial(it) for it in found if not it.is_known]
+    races_timers = any(source.case.rule is Rule.TIMER for source in rehearsals.values())
+    if folder and application.model.habits.background.has_timers and not races_timers:
+        result.note_untried("the races of the application's timers; set timers = true")
     runners = {it.case.title: it.runner for it in sources}
     try:
         if application.cluster.is_running:
@@ -198,7 +210,7 @@ def _end(shared: Shared, sources: Sequence[CaseSource], folder: Path | None) -> 
         locate(
             trials,
             application.running,
-            lambda it: runners[it.case],
+            lambda it: rehearsals[it.case].runner_of(it) if it.variation else runners[it.case],
             folder=folder,
             of_test=not folder,
             left_s=left_s,
@@ -225,6 +237,7 @@ def _search(
     sizes: Sequence[int],
     job_count: int,
     sources: list[CaseSource],
+    rehearsals: dict[str, RehearsalSource],
 ) -> None:
     application = shared.application
     result = shared.result
@@ -235,6 +248,7 @@ def _search(
         with timed("recording"):
             cases = cases(app, application.stores, result.account)
     sources += _sources(shared, [it for it in cases if len(it.actions) in sizes])
+    rehearsals |= _rehearsals(shared, cases)
     runners = [it.runner for it in sources]
     with Jobs(runners).running(
         1 if all(it.is_race for it in sources) else job_count, result.warnings
@@ -243,7 +257,13 @@ def _search(
         start_s = time.monotonic() - began_s
         late_watch = LateWatch(shared, sources)
         try:
-            search = TrialSearch(sources, result.seed, shared.progress, jobs, has_time=late_watch.leaves_time)
+            search = TrialSearch(
+                [*rehearsals.values(), *sources],
+                result.seed,
+                shared.progress,
+                jobs,
+                has_time=late_watch.leaves_time,
+            )
             search.run()
             late_watch.run()
             if search.has_trials_left:
@@ -251,6 +271,9 @@ def _search(
         finally:
             shared.progress.limits.lift()
             _note_first_round(result, sources, start_s)
+            for rehearsal in rehearsals.values():
+                result.first_round_done &= not rehearsal.owes_first_round
+                rehearsal.close()
             for source in sources:
                 source.close()
             late_watch.close()
@@ -277,6 +300,16 @@ def _sources(shared: Shared, cases: Sequence[Case]) -> list[CaseSource]:
     if options.shard not in ("", "1/1"):
         account.leave_out(BLIND_SPOTS, "the trials of the other shards", f"this is shard {options.shard}")
     return [CaseSource(shared, case, number) for number, case in enumerate(ours)]
+
+
+def _rehearsals(shared: Shared, cases: Sequence[Case]) -> dict[str, RehearsalSource]:
+    """Return a source for each rehearsal of this shard, by its title. A single trial is never one of theirs."""
+    options = shared.application.settings.options
+    return {
+        case.title: RehearsalSource(shared, case)
+        for case in cases
+        if isinstance(case, Rehearsal) and options.is_in_shard(case.title) and not options.trial
+    }
 
 
 def _note_first_round(result: Judgement, sources: Sequence[CaseSource], start_s: float) -> None:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 from crosswind.harness.explore.judgement.actions import Action, Case
 from crosswind.harness.explore.judgement.experiments import Run
 from crosswind.harness.explore.judgement.learning import runs
 from crosswind.harness.explore.judgement.learning.recovery import take
-from crosswind.harness.explore.judgement.model.lessons import NeedsRestart, Step
+from crosswind.harness.explore.judgement.model.habits import Habits
+from crosswind.harness.explore.judgement.model.lessons import NeedsRestart, Step, Steps
 from crosswind.harness.explore.judgement.session import Session
 from crosswind.harness.explore.state import Snapshot, Stores
+
+T = TypeVar("T")
 
 
 class Bench:
@@ -34,6 +38,10 @@ class Bench:
         run = self._session.run(runs.run(self._habits, replace(self._case, start=start), actions))
         self._runs[tuple(actions), start] = run
         return run
+
+    def follow(self, steps: Callable[[Habits], Steps[T]]) -> T:
+        """Run a pure function that needs other experiments than plain runs."""
+        return self._session.run(steps(self._habits))
 
     def runs_from(self, start: Snapshot | None) -> dict[tuple[Action, ...], Run]:
         """Return the last run of each sequence of actions from one start."""

@@ -12,6 +12,7 @@ from enum import StrEnum
 from crosswind.harness.explore.judgement.actions import Action, Case, Credentials, Reply
 from crosswind.harness.explore.state import Snapshot, State, View
 from crosswind.harness.scripted.schedule import Trace
+from crosswind.reports.exploration.order import RaceStep
 from crosswind.reports.exploration.result import Message, Point
 
 # How long an idle application is watched. A timer that fires once a second comes in each half of this time.
@@ -228,6 +229,95 @@ class Locate:
     case: Case
 
 
+@dataclass(frozen=True, slots=True)
+class TakeSnapshot:
+    """Read the stores once. The observation also has their `snapshot`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Restore:
+    """Give the stores these contents within a run. Its state and its messages still count from its reset."""
+
+    snapshot: Snapshot
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A job in its broker: the stores while it waited, and the table and the key of each queue that held it."""
+
+    queued: Snapshot
+    keys: frozenset[tuple[str, str]]
+
+
+@dataclass(frozen=True, slots=True)
+class Enqueue:
+    """Perform an action while some workers are down, and start them. The observation has the `job` that they took."""
+
+    action: Action
+    consumers: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Requeue:
+    """Restart some workers, with a job back in its queue if one is given. It has an effect if they take that job."""
+
+    job: Job | None
+    consumers: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Tick:
+    """One run of a timer on one node. The statement with which it begins stands for the timer."""
+
+    node: str
+    role: str
+    statement: str
+    label: str
+
+
+@dataclass(frozen=True, slots=True)
+class FindTimers:
+    """Leave the application alone, and note with which statements its timers begin."""
+
+    within_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class TakeTurns:
+    """Hold all `timers`, restore a state, and let the actors run one after another.
+
+    within_s:    the longest period of a timer. silence_s: after how long a silent timer has ended its run
+    preparation: an action whose work belongs to the start
+    pause_after: after how many of its steps the first actor waits for the second
+    must_work:   whether the run counts only if it changes the stores
+    """
+
+    start: Snapshot
+    actors: tuple[Tick | Action, ...]
+    timers: tuple[Tick, ...]
+    within_s: float
+    silence_s: float
+    preparation: Action | None = None
+    pause_after: int | None = None
+    must_work: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class TurnsReport:
+    """What timers have done. `FindTimers` gives only the `ticks`.
+
+    writes: how many statements have changed something. pause_s: the longest silence within a run
+    """
+
+    ticks: tuple[Tick, ...] = ()
+    steps: tuple[RaceStep, ...] = ()
+    statements: tuple[str, ...] = ()
+    writes: int = 0
+    pause_s: float = 0.0
+    has_paused: bool = False
+    problem: str = ""
+
+
 Experiment = (
     Start
     | Stop
@@ -251,6 +341,12 @@ Experiment = (
     | MuteFiles
     | LookForStrangers
     | Locate
+    | TakeSnapshot
+    | Restore
+    | Enqueue
+    | Requeue
+    | FindTimers
+    | TakeTurns
 )
 
 
@@ -364,6 +460,9 @@ class Observation:
     trace: Trace | None = None
     keys: tuple[str, ...] = ()
     logs: Mapping[str, list[str]] = field(default_factory=dict)
+    snapshot: Snapshot | None = None
+    job: Job | None = None
+    turns: TurnsReport | None = None
     located: Case | None = None
     probes: Mapping[tuple[Action, ...], Run] = field(default_factory=dict)
 

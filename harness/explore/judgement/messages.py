@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 
 from crosswind.nemesis.nemesis import CLIENT
-from crosswind.reports.exploration.result import Message
+from crosswind.reports.exploration.result import Message, split_label
 
 # The caller, the server, and the request without its values.
 Call = tuple[str, str, str]
+SQL_WRITE = re.compile(r"(^|, )(INSERT|UPDATE|DELETE|MERGE|COPY|REPLACE|TRUNCATE|CALL)\b")
 
 
 def calls_of(messages: Iterable[Message]) -> set[Call]:
@@ -26,6 +28,18 @@ def client_calls(messages: Sequence[Message]) -> list[str]:
 
 def may_have_written(message: Message) -> bool:
     return message.side == "reply" and not (message.routine or message.harmless)
+
+
+def has_written(message: Message) -> bool:
+    """Tell whether a reply is that of a write. Unlike `may_have_written`, it leaves out locks and commits."""
+    name, outcome = split_label(message.label)
+    if message.protocol in ("postgres", "mysql") and not SQL_WRITE.search(name):
+        return False
+    return may_have_written(message) and outcome not in ("empty", "nil", "error")
+
+
+def writers_in(messages: Iterable[Message]) -> frozenset[str]:
+    return frozenset(message.source for message in messages if may_have_written(message))
 
 
 def end_of_action(messages: Sequence[Message]) -> int:

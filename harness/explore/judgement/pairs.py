@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import SequenceMatcher
 from functools import partial
@@ -114,11 +114,18 @@ class Repeats:
         return replace(race, start=runs[-2].end)
 
 
-def of_commands(commands: Mapping[Action, str], names: Sequence[str], path: object) -> list[Case]:
+def of_commands(
+    commands: Mapping[Action, str],
+    names: Sequence[str],
+    path: object,
+    extend: Callable[[list[Case]], list[Case]] = list,
+) -> list[Case]:
     """Return the cases of commands, which are given with their texts. Raises PlanError.
 
     All pairs race, since joins, views and triggers hide which tables a command uses. Nothing has run yet,
     so a command's best partner is the one with the most similar text.
+
+    extend: adds further cases, before the names choose among them
     """
 
     def likeness(one: Action, other: Action) -> float:
@@ -134,6 +141,7 @@ def of_commands(commands: Mapping[Action, str], names: Sequence[str], path: obje
         if names or [*commands].index(a) <= [*commands].index(b):
             race = Case((a, b), is_likely=a == b or partners[a] == b or partners[b] == a)
             cases += [race, *repeats[a].variants(race)]
+    cases = extend(cases)
     for name in names:
         if not named(cases, [name]):
             raise PlanError(

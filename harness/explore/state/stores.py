@@ -324,6 +324,20 @@ class Stores:
             with _using_store(name), waiting_for(f"the reset of {name}"):
                 tracker.restore(target)
 
+    def restore(self, snapshot: Snapshot, only: Callable[[Change], bool] | None = None) -> None:
+        """Restore a snapshot, or only some of its rows. Unlike after a reset, `read` counts from where it did."""
+        for (name, tracker), delta, target in zip(
+            self._trackers, self._deltas(), snapshot.deltas, strict=True
+        ):
+            with _using_store(name):
+                undone = {
+                    row: count
+                    for row, count in minus(delta, target).items()
+                    if only is None or any(map(only, tracker.changes({row: count})))
+                }
+                if undone:
+                    tracker.restore(minus(delta, undone))
+
     def verify(self, *, will_repeat: bool = False) -> list[str]:
         """Check the reads and resets so far against the servers, and return the tables that have changed unseen.
 

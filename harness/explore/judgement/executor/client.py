@@ -10,6 +10,7 @@ from concurrent.futures import Future, wait
 from contextlib import closing
 
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply
+from crosswind.harness.explore.judgement.executor.timers import Turns
 from crosswind.harness.explore.judgement.experiments import (
     Faulted,
     FaultReport,
@@ -17,6 +18,7 @@ from crosswind.harness.explore.judgement.experiments import (
     Ordered,
     Send,
     Silence,
+    TakeTurns,
 )
 from crosswind.harness.explore.judgement.messages import client_calls
 from crosswind.harness.explore.judgement.replies import with_status
@@ -24,6 +26,7 @@ from crosswind.harness.explore.judgement.settings import Settings
 from crosswind.harness.explore.races.scenario import OrderedScenario
 from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.explore.running.scenario import Stuck
+from crosswind.harness.explore.state import Stores
 from crosswind.harness.scripted import App, NoEffect
 from crosswind.harness.scripted.blocks import Block
 from crosswind.harness.scripted.schedule import Trace
@@ -64,6 +67,9 @@ class Client:
             has_missed = True
         report = FaultReport(trial.hit, has_missed, tuple(trial.notes), while_silent, blocked)
         return Observation(experiment, replies=(reply,), messages=self._messages(), fault=report)
+
+    def take_turns(self, experiment: TakeTurns, stores: Stores) -> Observation:
+        return Turns(experiment, self._cluster, self._begin, self._settings.rules.timeout_s).perform(stores)
 
     def release(self) -> None:
         for fault in self._faults:

@@ -14,6 +14,8 @@ from crosswind.harness.explore.judgement import experiments as do
 from crosswind.harness.explore.judgement.actions import NotJudged, folder
 from crosswind.harness.explore.judgement.executor.client import Client
 from crosswind.harness.explore.judgement.executor.file_noise import FileNoise, of_files
+from crosswind.harness.explore.judgement.executor.jobs import enqueue, requeue
+from crosswind.harness.explore.judgement.executor.timers import find_timers
 from crosswind.harness.explore.judgement.executor.watching import idle, wait, watch
 from crosswind.harness.explore.judgement.experiments import Experiment, FileProbe, Layout, Observation
 from crosswind.harness.explore.judgement.model.waits import WORKER_QUIET_S
@@ -132,6 +134,18 @@ class Executor:
                 return self._mute_files(experiment)
             case do.LookForStrangers(closely):
                 cluster.look_for_strangers(closely=closely)
+            case do.TakeSnapshot():
+                return Observation(experiment, snapshot=self.stores.snapshot(), state=self.stores.read())
+            case do.Restore(snapshot):
+                self.stores.restore(snapshot)
+            case do.Enqueue():
+                return enqueue(experiment, cluster.app, self.stores, self._client.send)
+            case do.Requeue():
+                return requeue(experiment, cluster.app, self.stores)
+            case do.FindTimers():
+                return find_timers(experiment, cluster)
+            case do.TakeTurns():
+                return self._client.take_turns(experiment, self.stores)
             case do.Locate():
                 raise TypeError("a case finds its start by other experiments, so the session performs Locate")
             case _:

@@ -58,6 +58,8 @@ class RaceEvidence:
     state: State
     messages: Sequence[Message] = ()
     deadlock: str = ""
+    # The positions of the tasks that have written nothing, as when another actor had their lock.
+    idle_tasks: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

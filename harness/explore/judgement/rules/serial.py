@@ -255,6 +255,8 @@ class _Race:
         reply = self._replies[actor]
         usual = self._usual[actor]
         if wanted is None:
+            if actor in self._trial.idle_tasks:
+                return True
             # A refusal may have work of its own, as when it counts a failed login.
             is_usual = reply.answer is usual.answer and reply.status == usual.status
             return reply.answer is not Answer.SUCCESS and not is_usual

@@ -8,6 +8,7 @@ from crosswind.harness.explore.judgement.actions import Answer, Reply
 from crosswind.harness.explore.judgement.comparison import Match
 from crosswind.harness.explore.judgement.experiments import Observation, Ordered
 from crosswind.harness.explore.judgement.learning.controls import TOO_MANY, good_run, is_unusual
+from crosswind.harness.explore.judgement.messages import has_written
 from crosswind.harness.explore.judgement.model.expected import Expected
 from crosswind.harness.explore.judgement.model.lessons import Steps
 from crosswind.harness.explore.judgement.replies import answered
@@ -39,13 +40,30 @@ def run_race(expected: Expected, task: Task, result: Seen) -> Steps[None]:
         seen = yield from _wait_for_end(expected, replies, result)
 
     verdict = judge(
-        RACE_RULES, RaceEvidence(replies, seen.state, seen.messages, result.trace.deadlock), expected
+        RACE_RULES,
+        RaceEvidence(
+            replies, seen.state, seen.messages, result.trace.deadlock, _idle_tasks(expected, seen, result)
+        ),
+        expected,
     )
     assert isinstance(verdict, Verdict), "a race has all its evidence at once"
     result.verdict = verdict
     result.messages = seen.messages
     if not task.is_fresh:
         result.symptom = yield from _control_replies(expected, replies)
+
+
+def _idle_tasks(expected: Expected, seen: Observation, result: Seen) -> frozenset[int]:
+    """Return the tasks that were seen to write when they ran alone, but not in this race."""
+    writes = {message.exchange for message in seen.messages if has_written(message)}
+    writers = {step.actor for step in result.trace.steps if step.exchange in writes}
+    return frozenset(
+        index
+        for index, action in enumerate(expected.case.actions)
+        if action.is_task
+        and "AB"[index] not in writers
+        and any(map(has_written, expected.alone[index].messages))
+    )
 
 
 def _wait_for_end(expected: Expected, replies: Sequence[Reply], result: Seen) -> Steps[Observation]:

@@ -1,0 +1,136 @@
+"""Lists the races of the tasks, which are commands that run beside the service."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import combinations
+
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, NotJudged
+from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.pairs import Shape, probe, shape_of
+from crosswind.harness.explore.judgement.production.scripts import Event, words_of
+from crosswind.harness.explore.judgement.replies import answered
+from crosswind.harness.explore.state import Snapshot, Stores
+from crosswind.reports.account import Effect
+
+
+@dataclass(slots=True)
+class _Survey:
+    """What a task does by itself: the kinds of its changes from each state, and the words of its statements."""
+
+    work: dict[Snapshot, Shape] = field(default_factory=dict)
+    words: frozenset[str] = frozenset()
+
+    @property
+    def tables(self) -> set[str]:
+        return {table for shape in self.work.values() for table, _, _ in shape}
+
+    @property
+    def starts(self) -> list[Snapshot]:
+        """Return the states in which it has work. Those with the most kinds of work come first, and then later ones."""
+        starts = [start for start in reversed(self.work) if self.work[start]]
+        return sorted(starts, key=lambda start: -len(self.work[start]))
+
+
+class Tasks:
+    """Builds the races of tasks. Nothing runs until a race is due.
+
+    events_of:    returns the recorded requests, or the runs of the commands
+    note_untried: gets a sentence on what a task was not tried with
+    """
+
+    def __init__(
+        self,
+        tasks: Sequence[Action],
+        events_of: Callable[[Bench], Sequence[Event]],
+        note_untried: Callable[[str], None],
+    ) -> None:
+        self._tasks = tasks
+        self._events_of = events_of
+        self._note_untried = note_untried
+        self._surveys: dict[tuple[Action, Stores], _Survey] = {}
+
+    def races(self, partners: Sequence[Case]) -> Iterator[Case]:
+        """Yield the races of each task with itself, with the other tasks, and with the action of each partner."""
+        for actions in (*((task, task) for task in self._tasks), *combinations(self._tasks, 2)):
+            race = Case(actions)
+            yield replace(race, locate=partial(self._among_tasks, race))
+        for task in self._tasks:
+            for partner in partners:
+                race = replace(partner, actions=(*partner.actions, task), locate=None)
+                # A view or a trigger can hide a shared table, so the other requests race too, but later.
+                for suffix, locate, is_likely in (
+                    ("", partial(self._as_recorded, shares=True), race.is_likely),
+                    ("where the task has work", self._with_work, race.is_likely),
+                    ("without a shared table", partial(self._as_recorded, shares=False), False),
+                ):
+                    case = replace(race, variant=f"{race.variant} {suffix}".strip(), is_likely=is_likely)
+                    yield replace(case, locate=partial(locate, case))
+
+    def _survey(self, task: Action, bench: Bench) -> _Survey:
+        """Run a task from each recorded state. Raises NotJudged if it never succeeds."""
+        if (task, bench.stores) in self._surveys:
+            return self._surveys[task, bench.stores]
+        events = self._events_of(bench)
+        states = [
+            state
+            for event in events
+            if event.work or not event.is_read
+            for state in (event.before, event.after)
+        ]
+        survey = _Survey()
+        for start in dict.fromkeys([bench.stores.start, *states, *(event.before for event in events[-1:])]):
+            run = bench.run([task], start)
+            if run.replies[0].answer is Answer.SUCCESS:
+                survey.work[start] = shape_of(run.state, bench.rules, bench.noise)
+                survey.words |= words_of(f"{message.label} {message.statement}" for message in run.messages)
+            elif run.replies[0].answer is Answer.NONE:
+                raise NotJudged(
+                    f"the task {task.name} did not end within timeout_s={bench.rules.timeout_s:g}"
+                )
+        if not survey.work:
+            raise NotJudged(f"the task {task.name} {answered(run.replies[0])} without any fault")
+        if not (survey.starts or survey.words):
+            raise NotJudged(f"the task {task.name} uses no store; give it an address such as $DB_URL")
+        if not survey.starts:
+            self._note_untried(f"the task {task.name} with work to do; give it some with `prepare`")
+        self._surveys[task, bench.stores] = survey
+        return survey
+
+    def _among_tasks(self, race: Case, bench: Bench) -> Case:
+        first, second = (self._survey(task, bench).starts for task in race.actions)
+        starts = [start for start in first if start in second] or first or second
+        if not starts:
+            raise LeftOut("the task has no work in any recorded state", Effect.NONE)
+        return replace(race, start=starts[0])
+
+    def _shares_tables(self, race: Case, bench: Bench) -> bool:
+        request, task = race.actions
+        survey = self._survey(task, bench)
+        events = [event for event in self._events_of(bench) if event.action == request]
+        return any(event.shares_tables(survey.tables, survey.words) for event in events)
+
+    def _as_recorded(self, race: Case, bench: Bench, *, shares: bool) -> Case:
+        """Start where the request was recorded. Even an idle task may find work in the middle of that request."""
+        if self._shares_tables(race, bench) != shares:
+            raise LeftOut("the task races this request in another round", Effect.NONE)
+        request, _ = race.actions
+        run = probe(bench, request, race.start)
+        event = next(event for event in self._events_of(bench) if event.action == request)
+        if race.start and run.reply.status != event.status:
+            symptom = answered(run.reply)
+            raise LeftOut(f"it cannot be replayed: it {symptom} in place of {event.status}", symptom=symptom)
+        return race
+
+    def _with_work(self, race: Case, bench: Bench) -> Case:
+        request, task = race.actions
+        survey = self._survey(task, bench)
+        usual_work = survey.work.get(race.start or bench.stores.start, frozenset())
+        works_as_recorded = bool(survey.starts) and probe(bench, request, race.start).works
+        for start in survey.starts if self._shares_tables(race, bench) else ():
+            adds_work = survey.work[start] - usual_work or not works_as_recorded
+            if adds_work and probe(bench, request, start).works:
+                return replace(race, start=start)
+        raise LeftOut("the task has no more work in another state in which the request works", Effect.NONE)
