@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from crosswind.reports.stored.record import RecordError
     from crosswind.system.interface import Compacted, Fail, Fault, Node, Start, System
     from crosswind.system.program import Program
+    from crosswind.system.program_client.client import ProgramClient
     from crosswind.system.servers import (
         External,
         Kafka,
@@ -86,6 +87,7 @@ __all__ = [
     "PlanError",
     "Postgres",
     "Program",
+    "ProgramClient",
     "RabbitMQ",
     "RecordError",
     "Recording",
@@ -130,6 +132,7 @@ _HOMES = {
     "system.interface": ("Compacted", "Fail", "Fault", "Node", "Start", "System"),
     "system.sql.client": ("SqlClient",),
     "system.program": ("Program",),
+    "system.program_client.client": ("ProgramClient",),
     "system.servers": (
         "External",
         "Kafka",

@@ -295,3 +295,4 @@ class UnexpectedError(TypedDict):
     count: int
     method: str
     example: str
+    remedy: str

@@ -183,8 +183,7 @@ def unexpected_errors(history: History) -> Iterator[str]:
     for name, error in history.facts.get("unexpected_errors", {}).items():
         yield (
             f"an unexpected {name} ended {count(error['count'], 'operation')}, first in Client.{error['method']}"
-            f" ({error['example']}). Operations that were sent count as unknown;"
-            " if this error is normal during faults, add it to `uncertain`"
+            f" ({error['example']}). Operations that were sent count as unknown; {error['remedy']}"
         )
 
 

@@ -33,6 +33,9 @@ from crosswind.clusters.user.options import Options
 from crosswind.system.commands import Shell
 from crosswind.system.description import Description, Hook
 from crosswind.system.interface import Fail, Node
+from crosswind.system.program_client.client import close_pool, is_program, open_pool
+from crosswind.system.program_client.pool import Pool
+from crosswind.system.program_client.process import ProgramError
 
 if TYPE_CHECKING:
     from crosswind._records import LastMembers, NodeExit, RoleStatus
@@ -44,7 +47,7 @@ POLL_S = 0.05
 # Just after their start, two nodes may both claim to lead. Only leaders of shards do so for longer.
 SETTLES_WITHIN_S = 2.0
 # A method raises these because it has a bug, and not because the system does not answer yet.
-MISTAKES = (NameError, TypeError, AttributeError, ImportError, SyntaxError)
+MISTAKES = (NameError, TypeError, AttributeError, ImportError, SyntaxError, ProgramError)
 
 
 class Described(ABC):
@@ -97,6 +100,13 @@ class Described(ABC):
         self._random = Random(f"{seed}/any-node")
         # This calls the user's functions: async ones on the event loop, and the others in threads.
         self._calls = Calls()
+        self._client_programs: Pool | None = None
+        if is_program(self.description.Client):
+            self._client_programs = open_pool(
+                self.description.Client,
+                timeout_s=self.options.timeout_s,
+                start_s=self.options.start_s or START_TIMEOUT_S,
+            )
         # Gets the settings that a node is about to start with, since they may hold secrets.
         self.on_start: Callable[[Mapping[str, object]], None] = lambda settings: None
         self._direct_nodes: dict[str, Node] = {}  # as the harness and its clients see them
@@ -241,11 +251,17 @@ class Described(ABC):
                     with contextlib.suppress(Exception):
                         await self._calls.call(part.close)
         self._calls.close()
+        if self._client_programs is not None:
+            close_pool(self.description.Client, self._client_programs)
         self._routes.close()
 
     async def _until_usable(self) -> None:
         """Wait until one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
         self.logs.start()
+        if self._client_programs is not None:
+            with waiting_for("the client program to start"):
+                await self._calls.call(self._client_programs.warm_up)
+
         # `prepare` usually runs once a node leads. Some systems have no leader until `prepare` has formed the cluster,
         # so it is also tried when no leader has appeared within `leader_deadline_s`.
         is_prepared = self.description.prepare is None

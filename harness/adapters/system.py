@@ -64,6 +64,8 @@ from crosswind.reports.secrets import learn, learn_settings
 from crosswind.system import SYSTEMS
 from crosswind.system.description import Description
 from crosswind.system.loading import WORKLOAD, LoadError, fresh, is_own, load, name_of
+from crosswind.system.program_client.client import is_program
+from crosswind.system.program_client.process import ProgramError
 from crosswind.system.sql import variations
 from crosswind.system.sql.client import mistake_in
 from crosswind.system.sql.schema_changes import SCHEMA_CHANGES
@@ -291,6 +293,11 @@ class UserSystem(System[Described]):
             )
         self._check_faults_supported(plan)
         self._check_aims(plan)
+        if plan.client_processes and is_program(self.description.Client):
+            raise PlanError.about(
+                f"--client-processes={plan.client_processes}",
+                "a ProgramClient has processes of its own; leave this out",
+            )
         if plan.client_processes and not getattr(self.word, "loadable", True):
             raise PlanError.about(
                 f"--client-processes={plan.client_processes}",
@@ -502,6 +509,8 @@ class UserSystem(System[Described]):
 
         If no user code was involved, an error whose message explains the problem gets no traceback at all.
         """
+        if isinstance(crash, ProgramError):
+            return ClusterError(str(crash))
         frame = crash.__traceback__
         while frame is not None and not _is_user_module(frame.tb_frame.f_globals):
             frame = frame.tb_next

@@ -22,10 +22,18 @@ from crosswind.clusters.user.clients.unexpected import UnexpectedErrors
 from crosswind.clusters.user.options import Options
 from crosswind.system.error_texts import NO_CONNECTION
 from crosswind.system.interface import Fail, Node
+from crosswind.system.program_client.client import ProgramClient, set_timeout
+from crosswind.system.program_client.process import NoAnswer, ProgramEnded, ProgramError, UnknownOutcome
 from crosswind.system.sql.connection import UnsupportedSqlError
 
 # After these errors the outcome of an operation is unknown. HTTPException comes from a server that ends in mid-answer.
-UNCERTAIN: tuple[type[Exception], ...] = (OSError, EOFError, TimeoutError, http.client.HTTPException)
+UNCERTAIN: tuple[type[Exception], ...] = (
+    OSError,
+    EOFError,
+    TimeoutError,
+    http.client.HTTPException,
+    UnknownOutcome,
+)
 # Enough for the system's methods, including those that still wait for an answer after their timeout.
 THREADS = 1000
 
@@ -166,9 +174,13 @@ class UserClient:
             if self._sql is not None:
                 client.statements = self.statements  # The SQL client appends what it sends to this list.
             timeout_s = self._options.timeout_of(name) + self._extra_s
+            if isinstance(client, ProgramClient):
+                set_timeout(client, timeout_s)
             assert self._connection is not None
             return await self._connection.call(timeout_s, getattr(client, name), *arguments)
-        except UnsupportedSqlError as error:
+        except NoAnswer:  # It races with our own timeout, and the history must show both alike.
+            raise Overdue from None
+        except (UnsupportedSqlError, ProgramError) as error:
             raise ClusterError(str(error)) from None
         except ClusterError:  # never a refusal, whatever `failed` lists
             raise
@@ -190,7 +202,7 @@ class UserClient:
         listed_class = next((kind for kind in type(error).__mro__ if kind in listed_classes), None)
         if listed_class in refusals:
             return error if isinstance(error, Fail) else Fail(describe(error))
-        if listed_class is not None:
+        if listed_class is not None and not isinstance(error, ProgramEnded):
             return error
 
         if not self._unexpected_errors.tolerates(error):
@@ -235,7 +247,9 @@ class UserClient:
         try:
             self._client = await connection.call(timeout_s, construct)
             connection.client = self._client
-        except Overdue:
+        except (ProgramError, ProgramEnded):
+            raise
+        except (Overdue, NoAnswer):
             pass  # `_operate` closes the connection after the Fail below.
         except self.uncertain as error:
             raise Fail(f"{NO_CONNECTION} to {self._assigned_node}: {describe(error)}") from None

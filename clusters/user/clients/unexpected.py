@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from crosswind.system.interface import Compacted
+from crosswind.system.program_client.process import ProgramEnded
 
 if TYPE_CHECKING:
     from crosswind._records import UnexpectedError
@@ -31,10 +32,15 @@ class UnexpectedErrors:
 
     def tolerates(self, error: Exception) -> bool:
         """Return whether an exception may count as an unknown outcome. Compacted is an answer for the workload."""
+        if isinstance(error, ProgramEnded):
+            return True
         return self._is_after_fault() and not isinstance(error, (*CLIENT_BUGS, Compacted))
 
     def count(self, error: Exception, method: str, description: str) -> None:
-        first: UnexpectedError = {"count": 0, "method": method, "example": description}
+        remedy = "if this error is normal during faults, add it to `uncertain`"
+        if isinstance(error, ProgramEnded):
+            remedy = "the program's output is in the run's debug.log"
+        first: UnexpectedError = {"count": 0, "method": method, "example": description, "remedy": remedy}
         self.counts.setdefault(type(error).__name__, first)["count"] += 1
 
     def stop_tolerating(self) -> None:

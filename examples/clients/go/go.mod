@@ -1,0 +1,5 @@
+module example.com/redisclient
+
+go 1.19
+
+require github.com/gomodule/redigo v1.9.2

@@ -1,0 +1,149 @@
+"""Clients that are programs: the protocol, timeouts and deaths, and the examples in Go and Java."""
+
+import asyncio
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+import crosswind
+from crosswind.checkers.verdict import Validity
+from crosswind.clusters.machine.process_tree import process_state
+from crosswind.clusters.user.clients.client import UserClient
+from crosswind.clusters.user.clients.routes import ClientRoutes
+from crosswind.clusters.user.options import Options
+from crosswind.reports.terminal.text import failure
+from crosswind.system.loading import load
+from crosswind.system.program_client.client import close_pool, open_pool
+from crosswind.system.program_client.process import NoAnswer, ProgramEnded, ProgramError, UnknownOutcome
+from tests.required import lacking
+from tests.systems import client_program
+from tests.systems.shaped_store import Sound
+from tests.systems.test_shaped_store import run
+
+NODE = crosswind.Node("a", Path(), {}, {})
+COMMAND = [sys.executable, "-I", "-S", client_program.__file__]
+EXAMPLES = Path(__file__).parents[2] / "examples/clients"
+
+
+@pytest.fixture
+def program():
+    """Yield a function that creates a client's class. Its processes end with the test."""
+    with ExitStack() as stack:
+
+        def create(start_s=60, **attributes):
+            defaults = {"command": COMMAND, "operations": ["pid", "echo", "die"]}
+            client_class = type("Client", (crosswind.ProgramClient,), defaults | attributes)
+            stack.callback(close_pool, client_class, open_pool(client_class, timeout_s=60, start_s=start_s))
+            return client_class
+
+        yield create
+
+
+@pytest.mark.parametrize(
+    ("reply", "outcome"),
+    [
+        ({"type": "fail", "error": "no"}, crosswind.Fail),
+        ({"type": "info"}, UnknownOutcome),
+        ({"type": "compacted", "value": 3}, crosswind.Compacted),
+        ({"type": "ok"}, crosswind.ClusterError),
+        ({"type": "okay", "value": 1}, crosswind.ClusterError),
+    ],
+)
+def test_only_the_reply_decides_the_outcome(program, reply, outcome):
+    options = Options.of(SimpleNamespace(failed=ConnectionError, timeout_s=60))
+    client = UserClient(program(), {"a": NODE}, first="a", turn=str, options=options, routes=ClientRoutes({}))
+    assert asyncio.run(client.echo({"type": "ok", "value": [1, None]})) == [1, None]
+    with pytest.raises(outcome):
+        asyncio.run(client.echo(reply))
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_process_serves_two_clients_at_once_only_if_it_is_shared(program, shared):
+    client_class = program(shared=shared)
+    with client_class(NODE, []) as first, client_class(NODE, []) as second:
+        pids = {first.pid(), second.pid()}
+    assert len(pids) == (1 if shared else 2)
+    # The processes are used again, even by clients that nobody closes.
+    assert {client_class(NODE, []).pid() for _ in range(5)} <= pids
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_timeout_ends_only_a_process_that_is_not_shared(program, shared):
+    client_class = program(shared=shared)
+    with client_class(NODE, []) as client:
+        pid = client.pid()
+        with pytest.raises(NoAnswer):
+            client.call("ignore", timeout_s=0.01)
+    assert bool(process_state(pid)) is shared
+    assert (client_class(NODE, []).pid() == pid) is shared
+
+
+def test_a_death_reaches_all_clients_of_a_process_and_the_next_gets_a_new_one(program):
+    client_class = program(shared=True)
+    with client_class(NODE, []) as first, client_class(NODE, []) as second:
+        pid = first.pid()
+        with pytest.raises(ProgramEnded):
+            first.die()
+        with pytest.raises(ProgramEnded):
+            second.pid()
+    assert client_class(NODE, []).pid() != pid
+
+
+@pytest.mark.parametrize(
+    ("attributes", "message"),
+    [
+        ({"command": "java -jar client.jar"}, "expected a list"),
+        ({"command": ["./not-built"]}, "not-built cannot run"),
+        ({"command": ["sh", "-c", "echo no main class; exit 3"]}, "code 3 while starting\n  no main class"),
+        ({"command": ["cat"], "start_s": 0.05}, "print and flush"),
+    ],
+)
+def test_a_program_that_does_not_start_is_explained(program, attributes, message):
+    with pytest.raises(ProgramError, match=message):
+        program(**attributes)(NODE, [])
+
+
+class Dying(Sound):
+    ready = None
+
+    class Client(crosswind.ProgramClient):
+        command = COMMAND
+        operations = ["append", "read_list"]
+
+
+class Forgetful(Dying):
+    def start(self, node, nodes):
+        (node.directory / "log").unlink(missing_ok=True)
+        return super().start(node, nodes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("store", "validity"), [(Dying, Validity.YES), (Forgetful, Validity.NO)])
+def test_deaths_are_unknown_outcomes_that_excuse_no_loss(store, validity, tmp_path):
+    saved = run(store, "append", tmp_path, [2], concurrency=2)
+    assert saved.validity is validity, failure(saved.path)
+    assert saved.history.facts["unexpected_errors"]["ProgramEnded"]["count"] > 0
+    assert "out of memory" in (saved.path / "debug.log").read_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("language", "tool"), [("Go", "go"), ("Java", "mvn")])
+def test_an_example_passes_redis_and_finds_what_it_loses_without_its_log(
+    language, tool, tmp_path, monkeypatch
+):
+    for name, executable in ((tool, tool), ("redis", "redis-server")):
+        if not shutil.which(executable):
+            lacking(name, executable, f"{executable} is not installed")
+    monkeypatch.chdir(shutil.copytree(EXAMPLES, tmp_path / "clients", ignore=shutil.ignore_patterns("build")))
+    system = f"redis_clients.py:With{language}"
+    [build_command] = load(system).requires.values()
+    subprocess.run(["sh", "-c", build_command], check=True)
+
+    assert crosswind.run(system, "register+append", "kill,pause", seed=1).validity is Validity.YES
+    with pytest.raises(AssertionError, match=r"^FAIL"):
+        crosswind.run(f"redis_clients.py:ForgetfulWith{language}", "append", "kill", seed=1)
