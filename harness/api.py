@@ -43,6 +43,7 @@ def run(
     network: str | None = None,
     ssh: str | Sequence[str] | None = None,
     fail_fast: bool = False,
+    leave_running: bool = False,
     back_to_back: bool = False,
     background_maintenance: bool = False,
     stretch: float = 1.0,
@@ -84,6 +85,7 @@ def run(
     network:      "proxies", "hosts" or "auto"; None: as `--network` or the system says
     ssh:          a machine for each node: "n1,n2,n3", or a list; None: as `--ssh` says, else this machine
     fail_fast:    end the run at the first violation that is found while it goes on
+    leave_running: if the run does not pass, say how to reach its nodes, and keep them until Ctrl-C; use `pytest -s`
     back_to_back: inject one fault at a time, each as soon as the system serves again
     may_skip:     with `back_to_back`, only warn if a kind of fault was never injected, or had no proven effect
     background_maintenance: run the system's maintenance actions again and again, beside the faults

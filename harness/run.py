@@ -6,6 +6,7 @@ the run is in trial.py.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import os
@@ -14,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, fields, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -189,16 +191,14 @@ def run_and_report(
     with answering_sigquit(), kept_in(directory.path):
         log.info("run %s, in %s", plan.id, directory.path)
         run = _RunInProgress(plan, directory, show, schedule)
+        if plan.leave_running:
+            run.trial.before_stop = partial(_leave_running_if_failed, run, runs)
         started_ns = time.monotonic_ns()
         crash = _run_trial(run.trial, directory.path / "nodes", tuning)
 
         # A run that ended early is saved and judged too, because its history may already show a violation.
         with _interrupt_deferred(crash):
-            with contextlib.closing(run.follower), waiting_for("the run to be saved and judged"):
-                with run.saving():
-                    run.save(crash)
-                judged_run, counts = _judge(run, crash)
-            run.publish(judged_run, runs)
+            judged_run, counts = run.conclude(crash, runs)
 
     # A violation matters more to the user than a bug in Crosswind, so such a bug must not hide it.
     if judged_run.validity is not Validity.NO:
@@ -220,6 +220,18 @@ def run_and_report(
         schedule=tuple(run.trial.schedule),
         conditions=conditions(judged_run),
     )
+
+
+async def _leave_running_if_failed(
+    run: _RunInProgress, runs: Path, cluster: Any, crash: BaseException | None
+) -> None:
+    """Judge a run while its cluster is still up. Unless the run passes, keep the cluster until Ctrl-C."""
+    from crosswind.harness.leave_running import wait_for_inspection
+
+    first_error = None if crash is None else _first_exception(crash)
+    judged_run, _ = await asyncio.to_thread(run.conclude, first_error, runs)
+    if judged_run.validity is not Validity.YES:
+        await wait_for_inspection(cluster, judged_run.path)
 
 
 def _run_trial(trial: Trial, logs: Path, tuning: Any) -> BaseException | None:
@@ -386,6 +398,7 @@ class _RunInProgress:
         self._saved_stage: object = None  # How far the run had come when run.json was last written.
         self._time_zero = {"monotonic_ns": self._clock.now_ns(), "wall_ns": time.time_ns()}
         self._host = host_facts()
+        self._conclusion: tuple[Run, dict[str, int]] | None = None
 
         self.directory.write_run(self._metadata("running"))
         # A simulated run keeps its history in memory until `save`.
@@ -419,6 +432,18 @@ class _RunInProgress:
         observations = self.trial.watch.observations if self.trial.watch is not None else []
         self.directory.append("observations.jsonl", observations)
         observations.clear()
+
+    def conclude(self, crash: BaseException | None, runs: Path) -> tuple[Run, dict[str, int]]:
+        """Save and judge the run, unless that is done already, and publish it. Return it with its statistics."""
+        __tracebackhide__ = True
+        if self._conclusion is None:
+            with contextlib.closing(self.follower), waiting_for("the run to be saved and judged"):
+                with self.saving():
+                    self.save(crash)
+                self._conclusion = _judge(self, crash)
+        judged_run, _ = self._conclusion
+        self.publish(judged_run, runs)
+        return self._conclusion
 
     def save(self, crash: BaseException | None) -> None:
         """Write all files of the run except the verdicts."""

@@ -13,8 +13,9 @@ import asyncio
 import contextlib
 import math
 import shutil
+import sys
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
@@ -187,6 +188,8 @@ class Trial:
         self.abandoned = False
         # How many lists or registers the clients use at a time. None means the workload's default.
         self.keys: int | None = None
+        # This is called when all is recorded, while the cluster still runs. It gets the error that ended the run early.
+        self.before_stop: Callable[[Cluster, BaseException | None], Awaitable[None]] | None = None
 
         self._show = show
         self._stop_reason: str | None = None
@@ -317,7 +320,7 @@ class Trial:
                         self._record_load_facts(load)
                 failure_monitor.cancel()
         finally:
-            await self._shut_down(cluster, logs)
+            await self._shut_down(cluster, logs, sys.exception())
 
     async def _start(self, cluster: Cluster) -> None:
         """Start the cluster, and show the progress if that takes long."""
@@ -529,7 +532,7 @@ class Trial:
         self.facts |= {"starts": dict(cluster.starts), "exits": list(cluster.exits)}
         self.facts |= self._system.log_facts(cluster)
 
-    async def _shut_down(self, cluster: Cluster, logs: Path | None) -> None:
+    async def _shut_down(self, cluster: Cluster, logs: Path | None, crash: BaseException | None) -> None:
         """Record the faults as they really happened, save the nodes' logs, and stop the cluster."""
         self.enter("end")
         if self.harm is not None:
@@ -543,6 +546,13 @@ class Trial:
             # Incomplete logs could make a correct system look broken, so none are kept.
             shutil.rmtree(str(logs), ignore_errors=True)
             raise
+        else:
+            has_started = self.watch is not None
+            was_interrupted = isinstance(crash, asyncio.CancelledError)
+            if self.before_stop and has_started and not was_interrupted:
+                self._record_node_facts(cluster)
+                self._show_progress()
+                await self.before_stop(cluster, crash)
         finally:
             with waiting_for("the cluster to stop"):
                 await cluster.stop()

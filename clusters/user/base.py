@@ -168,6 +168,18 @@ class Described(ABC):
         """Return a node with its direct addresses, which bypass all links."""
         return self._direct_nodes[name]
 
+    def how_to_reach(self) -> list[str]:
+        """Return lines that tell a person each node's addresses, and where its files are."""
+        lines = []
+        for node in map(self.node, self.nodes):
+            addresses = [f"{port} {address}" for port, address in node.address.items()]
+            lines.append("  ".join([node.name, *addresses, self._location(node)]).rstrip())
+        return lines
+
+    def _location(self, node: Node) -> str:
+        """Say where a node's process and its files are, if the cluster knows that."""
+        return ""
+
     def outside_files(self) -> dict[str, list[str]]:
         """Return {node: the files that it holds open for writing, and that outlast the cluster}, for local nodes."""
         files_by_node = {}

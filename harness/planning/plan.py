@@ -100,6 +100,7 @@ class Plan:
     ssh: str | None = field(default=None, kw_only=True)
     stretch: float = field(default=1.0, kw_only=True)
     may_skip: bool = field(default=False, kw_only=True, compare=False)
+    leave_running: bool = field(default=False, kw_only=True, compare=False)
     not_given: tuple[str, ...] = field(default=(), kw_only=True)
     turns: tuple[str, ...] = field(default=(), kw_only=True)
     background_maintenance: bool = field(default=False, kw_only=True)
@@ -183,6 +184,8 @@ class Plan:
             option = "--back-to-back"
         elif self.rate == AUTO_RATE:
             option = "--rate=auto"
+        elif self.leave_running:
+            option = "--leave-running"
         else:
             return
         raise PlanError.about(
@@ -585,6 +588,7 @@ class Plan:
     def to_json(self) -> dict[str, Any]:
         plan = asdict(self) | {"nemeses": list(map(str, self.nemeses)), "checks": list(map(str, self.checks))}
         del plan["tried"]
+        del plan["leave_running"]  # A repetition of the stored plan must not wait for Ctrl-C.
         return plan | {"not_given": list(self.not_given), "turns": list(map(str, self.turns))}
 
     @classmethod

@@ -41,7 +41,7 @@ GROUPS = {
     "faults": "schedule=RUN back-to-back background-maintenance stretch=FACTOR",
     "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION sql-variations=NAMES client-processes",
     "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS",
-    "where the nodes run": "network=KIND ssh=MACHINES",
+    "where the nodes run": "network=KIND ssh=MACHINES leave-running",
     "only for the included orchestrator": "cluster=KIND round-trip-ms=MS attach mutant=NAME",
 }
 _ENTRIES = [entry for group in GROUPS.values() for entry in group.split()]
@@ -228,6 +228,9 @@ OPTIONS = (
     ),
     Option("stretch", _number(float, "a number"), True, "make faults so many times as long (default 1)"),
     Option("fail-fast", _yes, True, "end a run at its first violation", switch=True),
+    Option(
+        "leave-running", _yes, True, "keep the cluster of a run that does not pass, until Ctrl-C", switch=True
+    ),
     Option(
         "background-maintenance", _yes, True, "run the system's maintenance actions all the time", switch=True
     ),

@@ -34,6 +34,14 @@ def command(program: Sequence[str], *, as_child: bool = True) -> list[str]:
     return [sys.executable, "-P", "-m", __name__, str(os.getpid() if as_child else 0), *program]
 
 
+def enter_command() -> str:
+    """Return the command with which a person gets a shell on the clients' host. This process must run there."""
+    # The user namespace of `become_admin` maps a single user. nsenter refuses --user if there is no such namespace.
+    mapped_users = Path("/proc/self/uid_map").read_text().split()[2::3]
+    user_flags = " --user --preserve-credentials" if mapped_users == ["1"] else ""
+    return f"nsenter --target {os.getpid()}{user_flags} --net --mount --wd"
+
+
 def is_inside() -> bool:
     """Return whether this process runs on the clients' virtual host. Only there may it change the network."""
     try:

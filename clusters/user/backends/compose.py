@@ -244,6 +244,9 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
     ) -> subprocess.CompletedProcess[bytes]:
         return await compose_command.execute(self._running("run_on").names[name], argv, stdin, timeout_s)
 
+    def _location(self, node: Node) -> str:
+        return f"container {self._running('how_to_reach').names[node.name]}"
+
     # Links.
 
     async def still_harmed(self) -> list[str]:

@@ -12,6 +12,7 @@ from typing import Any
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.netns.hosts.boot import Host
+from crosswind.clusters.netns.hosts.client_host import enter_command
 from crosswind.clusters.netns.hosts.switch import Switch
 from crosswind.clusters.netns.hosts.unix_sockets import UnixSockets
 from crosswind.clusters.netns.network import BETWEEN_NODES, WITH_CLIENTS, HasNetwork, Network
@@ -116,6 +117,10 @@ class HostsCluster(HasNetwork, SystemCluster):
             port: Address(text) for port, text in self._fault_free_addresses.get(name, node.address).items()
         }
         return replace(node, address=addresses)
+
+    def how_to_reach(self) -> list[str]:
+        hint = f"These addresses are in a network of their own. For a shell there: {enter_command()}"
+        return [*super().how_to_reach(), hint]
 
     def _client_nodes(self) -> Mapping[str, Node]:
         return self._direct_nodes

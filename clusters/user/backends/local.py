@@ -237,6 +237,15 @@ class SystemCluster(Members, Versions, HasPoints):
         """Return the workers, which are the nodes that have no port."""
         return [name for name in self.nodes if not self._direct_nodes[name].address]
 
+    def _location(self, node: Node) -> str:
+        if node.name in self.external:
+            return ""
+        if node.pid is None:  # It runs on another machine.
+            return f"files in {node.directory}"
+        # A disk that can lose power is mounted only for its node.
+        root = f"/proc/{node.pid}/root" if self._disks else ""
+        return f"pid {node.pid}  files in {root}{node.directory}"
+
     def _client_nodes(self) -> Mapping[str, Node]:
         return self._peer_nodes if self.has_client_links else self._direct_nodes
 
