@@ -100,6 +100,29 @@ def test_a_cut_closes_every_way_wherever_the_nodes_are(tmp_path: Path) -> None:
     asyncio.run(test())
 
 
+@pytest.mark.long
+def test_a_node_that_a_disk_fault_restarts_keeps_the_containers_in_its_network(tmp_path):
+    def network_of(container):
+        pid = json.loads(docker("inspect", container))[0]["State"]["Pid"]
+        return Path(f"/proc/{pid}/net/dev").stat().st_ino
+
+    async def test():
+        cluster = ComposeCluster(Ways, 1, Ways.nodes, data_dir=tmp_path)
+        await cluster.start()
+        try:
+            node = cluster._project.names["b"]
+            [follower] = cluster._project.followers["b"]
+            assert network_of(follower) == network_of(node)
+            await cluster.kill(["b"], lose_unsynced=False)
+            await cluster.begin_nodes(["b"])
+            await cluster.start_nodes(["b"])
+            assert network_of(follower) == network_of(node), "after the restart"
+        finally:
+            await cluster.stop()
+
+    asyncio.run(test())
+
+
 def homes(cluster: ComposeCluster) -> dict[str, IPv4Address]:
     return {node: IPv4Address(cluster._direct_nodes[node].address["client"].host) for node in ("a", "b")}
 

@@ -18,6 +18,7 @@ from ipaddress import ip_address, ip_interface
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from crosswind._polling import until
 from crosswind._stored_texts import NOT_READY
 from crosswind.clusters.container import compose_command, compose_copy
 from crosswind.clusters.container.addresses import addresses_of, end_of, machine_of
@@ -35,7 +36,7 @@ from crosswind.clusters.machine.slots import Slot
 from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.netns.ends import CLIENTS
 from crosswind.clusters.netns.network import BETWEEN_NODES, HasNetwork
-from crosswind.clusters.user.base import Described
+from crosswind.clusters.user.base import POLL_S, Described
 from crosswind.clusters.user.layout import Layout
 from crosswind.system.description import Description
 from crosswind.system.interface import Address, Node
@@ -291,13 +292,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         project = self._running("start_nodes")
         await self.logs.read(nodes, ended=True)  # a start may overwrite them
         results = await project.containers.start(nodes)
-        # A restarted node has a new network namespace, but the containers that share its network (its followers) are
-        # still in the old one. They join the new namespace only when they are restarted too.
-        started_nodes = [node for node in nodes if not results[node]["was_pid"]]
-        followers = [follower for node in started_nodes for follower in project.followers[node]]
-        for follower in followers:
-            await project.engine.stop(follower, STOPPED_WITHIN_S)
-            await project.engine.start(follower)
+        await self._restart_followers(project, results)
         await asyncio.gather(*(self._until_ready(project, node) for node in nodes))
         return results
 
@@ -307,7 +302,31 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     async def _start_node(self, name: str) -> Facts:
         await self.logs.read([name], ended=True)
-        return await self._running("start_nodes").containers.start([name])
+        project = self._running("start_nodes")
+        results = await project.containers.start([name])
+
+        async def has_ended() -> bool:
+            return not await self._runs(name)
+
+        try:
+            await self._restart_followers(project, results)
+        except ClusterError:
+            # A node with damaged files may exit at once. It then has no network to join until its next start.
+            if not await until(has_ended, STOPPED_WITHIN_S, POLL_S, what=f"{name} to be seen as ended"):
+                raise
+        return results
+
+    async def _restart_followers(self, project: _Project, starts: ProcessReports) -> None:
+        """Restart the containers that share the network of a node that has just started.
+
+        The node has a new network namespace, but they are still in the old one.
+        """
+        for node, start in starts.items():
+            if start["was_pid"]:
+                continue
+            for follower in project.followers[node]:
+                await project.engine.stop(follower, STOPPED_WITHIN_S)
+                await project.engine.start(follower)
 
     async def _started(self, node: str, condition: Condition) -> None:
         await self._locate_nodes(self._running("start_nodes"))
