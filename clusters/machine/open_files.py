@@ -8,13 +8,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from crosswind.clusters.machine.process_tree import descendants
+from crosswind.clusters.machine.scratch import own_directory
 
 _KERNEL_FOLDERS = (Path("/proc"), Path("/sys"))
 
 
 def written_outside(pid: int, directory: Path) -> list[str]:
     """Return the files outside a directory that a process or its descendants hold open for writing."""
-    skipped_folders = (directory.resolve(), *_KERNEL_FOLDERS)
+    # Each node inherits a lock on its addresses, whose file is in Crosswind's own directory.
+    skipped_folders = (directory.resolve(), own_directory().resolve(), *_KERNEL_FOLDERS)
     files: set[Path] = set()
     for process in (pid, *descendants(pid)):
         with contextlib.suppress(OSError):  # The process has ended, or belongs to another user.

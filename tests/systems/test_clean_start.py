@@ -132,4 +132,6 @@ def test_an_element_that_a_store_invents_before_any_fault_is_a_violation(tmp_pat
                 members = super().members()
                 return members and [*members, 10**6]
 
-    assert run(Invents, "set", tmp_path, fail_fast=True).validity is Validity.NO
+    saved = run(Invents, "set", tmp_path, fail_fast=True)
+    assert saved.validity is Validity.NO
+    assert "outside_files" not in saved.history.facts
