@@ -236,6 +236,11 @@ class Hunt:
             directory, self.options, self.outcomes, offered, space.left_out, self.spent_s, complete, account
         )
         warnings = dict.fromkeys(warning for outcome in self.outcomes for warning in outcome.misspelled)
+        first_by_topic: dict[str, str] = {}
+        for outcome in self.outcomes:
+            for topic, warning in outcome.warnings.items():
+                first_by_topic.setdefault(topic, f"run {outcome.attempt.number}: {warning}")
+        warnings |= dict.fromkeys(first_by_topic.values())
         delays = filter(None, [summary.overrun, summary.stalls])
         summary = replace(summary, warnings=[*warnings, *self._notes, *delays])
         with self._saving():

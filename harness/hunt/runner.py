@@ -18,12 +18,14 @@ from pathlib import Path
 import msgspec
 
 from crosswind._bugs import InternalError
+from crosswind.checkers.runs.coverage import unexpected_errors
+from crosswind.checkers.runs.leftovers import possible_leftovers
 from crosswind.checkers.runs.maintained import background_actions
 from crosswind.checkers.runs.pairs import made_pairs
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError, ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
-from crosswind.harness.errors import PlanError, RehearsalError, SharedDataError
+from crosswind.harness.errors import LeftoversError, PlanError, RehearsalError, SharedDataError
 from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.hunt.follow_up import AGAIN, folded, steps_of, write_again
 from crosswind.harness.hunt.job import GRACE_S, Job, JobResult
@@ -148,6 +150,10 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
     # the workload that was being rehearsed.
     culprits = metadata.get("shared_data") or [metadata.get("rehearsing", "")]
     outcome.culprits = tuple(workload for workload in culprits if workload in attempt.mix.workloads)
+    outcome.warnings = _client_warnings(run)
+    if "leftovers" in metadata:  # The nodes have served, although the history may be empty.
+        outcome.reached = "rehearsal"
+        outcome.culprits = (metadata["leftovers"],)
     if "load" in metadata.get("phases", ()):
         outcome.reached = "load"
         outcome.operations = measured.counts.get("ok", 0)
@@ -214,6 +220,15 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
     outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
 
 
+def _client_warnings(run: Run) -> dict[str, str]:
+    """Return {topic: warning} about the class's unexpected errors and its files. A hunt shows one for each topic."""
+    facts = run.history.facts
+    warnings = dict(zip(facts.get("unexpected_errors", ()), unexpected_errors(run.history), strict=True))
+    if run.validity is Validity.NO and (warning := possible_leftovers(facts)):
+        warnings["outside files"] = warning
+    return warnings
+
+
 def _has_broken(run: Run, outcome: Outcome, error: BaseException | None) -> bool:
     """Return whether an error broke the run's workload. A workload that is clearly unsupported does not count."""
     if error is None or outcome.reached == "start" or isinstance(error, SharedDataError):
@@ -222,6 +237,8 @@ def _has_broken(run: Run, outcome: Outcome, error: BaseException | None) -> bool
         return True
     if isinstance(error, (KeyboardInterrupt, ClusterError, RecordError)):
         return False
+    if isinstance(error, LeftoversError):
+        return True
     if isinstance(error, RehearsalError):
         # A definite refusal means that the workload is unsupported. An operation without an answer does not.
         ops = run.history.ops

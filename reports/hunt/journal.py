@@ -203,6 +203,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     at_s:      the hunt's elapsed time when the run ended
     directory: the name of the run's directory within the hunt's directory, if it is kept
     misspelled: the warnings about misspelled names in the system's object
+    warnings:  {topic: warning} about unexpected errors of clients, and about files that may hold old data
     unproven:  the nemeses that were injected, but had no effect
     culprits:  the workload that ended the run before the load, or two workloads that store their data in the same place
     stall_s:   how long the machine stalled the run; 0 if there was no stall
@@ -229,6 +230,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     failovers: int | None = None
     broke: bool = False
     misspelled: tuple[str, ...] = ()
+    warnings: dict[str, str] = {}
     unproven: tuple[str, ...] = ()
     culprits: tuple[str, ...] = ()
     stall_s: float = 0.0
