@@ -16,7 +16,7 @@ import shutil
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
 
@@ -551,7 +551,8 @@ class Trial:
             was_interrupted = isinstance(crash, asyncio.CancelledError)
             if self.before_stop and has_started and not was_interrupted:
                 self._record_node_facts(cluster)
-                self._show_progress()
+                # This line stays while the cluster does, so it must not show an old rate or an old wait.
+                self._show(replace(self._progress, recorder=None, wait=None))
                 await self.before_stop(cluster, crash)
         finally:
             with waiting_for("the cluster to stop"):
