@@ -66,6 +66,7 @@ nav:
       - docs/database/hunt.md
       - docs/database/extending.md
       - docs/database/sql.md
+      - docs/database/other-languages.md
       - docs/database/logs.md
       - docs/database/jobs-workload.md
       - docs/database/power-loss.md

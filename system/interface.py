@@ -216,13 +216,13 @@ class System:
     keep_ports: bool
     """Whether the copy of the Compose file publishes the same ports. Then only one run at a time is possible."""
     services: Mapping[str, str | Mapping[str, str | int]]
-    """Corrects what `explore` takes the services of a Compose file for: `{"jobs": "worker"}`."""
+    """Tells `explore` what a service of a Compose file is, if it guesses wrong: `{"jobs": "worker"}`."""
     may_reach: Sequence[str]
     """The hosts outside a Compose file that its services may call while they are explored."""
     nodes: tuple[str, ...] | list[str] | Mapping[str, str | Mapping[str, str]]
-    """The names of the nodes. Of a system that runs already: `{name: host}` or `{name: {port: "host:port"}}`."""
+    """The names of the nodes. For a system that is already running, give `{name: host}` or `{name: {port: "host:port"}}`."""
     faults: Mapping[str, Fault]
-    """For a system that runs already, the commands of any of "kill", "pause", "partition" and "latency"."""
+    """For a system that is already running, the commands that cause "kill", "pause", "partition" and "latency"."""
     Client: type[Any]
     """One connection to one node, made as `Client(node, nodes)`. Its methods decide which workloads there are."""
     clients: str | Sequence[str]
@@ -235,9 +235,9 @@ class System:
     network: Network
     """Whether nodes are hosts of their own, or behind proxies (the default). "auto" takes hosts where possible."""
     harmless: str | Collection[str]
-    """Sockets that nodes may use around the links, such as "tcp:9090"."""
+    """Sockets that nodes may use although no fault reaches them, such as "tcp:9090"."""
     requires: Mapping[str, str]
-    """`{a program, a Python package or a file (with a slash): the command that installs it}`."""
+    """What must be installed: `{a program, a Python package or a path: the command that installs it}`."""
     failover_s: float | None
     """How long the system takes to notice a failure and go on. The lengths of faults grow with it, though a
     single fault may be shorter. Default: 0.6."""
@@ -248,13 +248,13 @@ class System:
     timeout_s: float | None
     """The time limit of an operation, and of `Client(…)` before it. Default: 2."""
     catch_up_s: float | None
-    """The time to catch up at the end of a run. Default: 15, or five times `failover_s` if that is more."""
+    """How long nodes may take to recover after the faults. Default: 15, or five times `failover_s` if that is more."""
     failed: type[BaseException] | str | Collection[type[BaseException] | str]
     """Exceptions, or their names, that mean that an operation did not happen and never will."""
     uncertain: type[BaseException] | str | Collection[type[BaseException] | str]
     """Exceptions, or their names, after which the outcome is unknown, besides OSError and timeouts."""
     delivery: Delivery | None
-    """What a queue or a log promises. "at-least-once" allows duplicates; it and "exactly-once" excuse no loss."""
+    """What a queue or a log promises. "at-least-once" allows duplicates but no loss. "exactly-once" allows neither."""
     competing_consumers: bool
     """True if the members of a log's group compete for single records, as in NATS JetStream and Redis Streams."""
     consistency: str | Sequence[str] | None
@@ -268,11 +268,11 @@ class System:
     can_downgrade: bool | str
     """Whether upgraded nodes may go back: True, or "while-mixed" as long as one node has the older version."""
     upgrade_requires: Mapping[str, str]
-    """As `requires`, for what only the older versions need."""
+    """Like `requires`, but for what only the older versions need."""
     log_files: str | Collection[str]
     """Files in each node's directory or container that are saved like its output, such as `"log/*.log"`."""
     log_patterns: str | re.Pattern[str] | Collection[str | re.Pattern[str]]
-    """Regular expressions, such as `("panic", "corrupt")`. A line of output or of a log file with one fails the run."""
+    """Regular expressions, such as `("panic", "corrupt")`. The run fails if a node's output or log file matches."""
 
     # The methods are declared only for type checkers. Crosswind would take a method that exists for an ability.
     if TYPE_CHECKING:
