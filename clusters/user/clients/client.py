@@ -85,6 +85,7 @@ class UserClient:
         self,
         make: type[Any],
         nodes: Mapping[str, Node],
+        calls: Calls | None = None,
         *,
         first: str,
         turn: Callable[[str], str],
@@ -94,6 +95,7 @@ class UserClient:
         """Create the client, without connecting yet.
 
         make:  the user's Client class
+        calls: not used, since each client has a thread of its own. Programs for earlier releases pass it
         first: the node to connect to first
         turn:  a function that takes the node on which a call raised Fail, and returns the node to try next
         """
