@@ -220,7 +220,7 @@ class System:
     may_reach: Sequence[str]
     """The hosts outside a Compose file that its services may call while they are explored."""
     nodes: tuple[str, ...] | list[str] | Mapping[str, str | Mapping[str, str]]
-    """The names of the nodes. For a system that is already running, give `{name: host}` or `{name: {port: "host:port"}}`."""
+    """The names of the nodes. If the system is already running: `{name: host}` or `{name: {port: "host:port"}}`."""
     faults: Mapping[str, Fault]
     """For a system that is already running, the commands that cause "kill", "pause", "partition" and "latency"."""
     Client: type[Any]

@@ -312,7 +312,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             await self._restart_followers(project, results)
         except ClusterError:
             # A node with damaged files may exit at once. It then has no network to join until its next start.
-            if not await until(has_ended, STOPPED_WITHIN_S, POLL_S, what=f"{name} to be seen as ended"):
+            is_down: bool = await until(has_ended, STOPPED_WITHIN_S, POLL_S, what=f"the exit of {name}")
+            if not is_down:
                 raise
         return results
 
