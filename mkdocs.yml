@@ -48,9 +48,12 @@ plugins:
 nav:
   - README.md
   - Start:
-      - docs/start/choose.md
+      - docs/start/install.md
+      - docs/start/first-test.md
+      - docs/start/concepts.md
       - docs/start/report.md
       - docs/start/verdicts.md
+      - docs/start/choose.md
       - docs/start/dev-container.md
       - docs/start/alternatives.md
   - The orchestrator:
@@ -63,6 +66,10 @@ nav:
       - docs/orchestrator/requirements.md
   - Your database:
       - docs/database/your-system.md
+      - docs/database/crashes.md
+      - docs/database/counter.md
+      - docs/database/own-rule.md
+      - docs/database/real-server.md
       - docs/database/hunt.md
       - docs/database/extending.md
       - docs/database/sql.md
@@ -93,9 +100,14 @@ nav:
   - Histories:
       - docs/histories/your-history.md
   - Troubleshooting:
+      - docs/troubleshooting/vacuous.md
+      - docs/troubleshooting/unknown.md
+      - docs/troubleshooting/start-fails.md
+      - docs/troubleshooting/no-repeat.md
       - docs/troubleshooting/debug-log.md
   - Reference:
       - docs/reference/reference.md
+      - docs/reference/glossary.md
       - api.md
       - Databases and queues:
           - docs/reference/runs.md
