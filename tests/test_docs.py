@@ -136,3 +136,14 @@ def test_each_exported_name_has_an_example(name):
     example = re.search(r"\n\n((?: {4}.*\n*)+)", inspect.getdoc(getattr(crosswind, name)))
     assert example
     assert ast.parse(dedent(example[1])).body
+
+
+@pytest.mark.parametrize("name", ["vacuous", "unknown"])
+def test_troubleshooting_quotes_messages_that_exist(name):
+    files = [*ROOT.glob("checkers/runs/*.py"), *ROOT.glob("harness/judging/*.py")]
+    source = "".join(file.read_text(encoding="utf-8") for file in files)
+    page = (ROOT / f"docs/troubleshooting/{name}.md").read_text(encoding="utf-8")
+    quotes = re.findall(r"^\| `(.*?)`", page, re.MULTILINE)
+    assert quotes
+    for quote in quotes:
+        assert re.search(re.escape(quote).replace("…", ".*"), source), quote
