@@ -1,6 +1,4 @@
-"""Draw the README's pictures of a terminal, from real commands.
-
-They are docs/start/terminal.png, and the animation docs/application/explore.gif.
+"""Draw the README's animation of a terminal, docs/application/explore.gif, from real commands.
 
     python scripts/terminal_picture.py [NAME]
 
@@ -27,7 +25,6 @@ from PIL import Image, ImageDraw, ImageFont
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 # {picture: its commands, each with the exit code that it must have}
 PICTURES = {
-    "start/terminal.png": {"pytest --workload=append --nemesis=partition": 0},
     "application/explore.gif": {
         "crosswind new app.toml": 0,
         "crosswind explore app.toml pay --faults=lose-reply": 1,
