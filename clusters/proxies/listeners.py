@@ -24,7 +24,7 @@ from crosswind.clusters.proxies.proxy import Connection, prepare
 from crosswind.clusters.proxies.socket_watch.bypasses import Bypasses
 from crosswind.clusters.proxies.socket_watch.harmless import Harmless
 from crosswind.clusters.proxies.socket_watch.outside_calls import Strangers
-from crosswind.clusters.proxies.socket_watch.owners import Owners
+from crosswind.clusters.proxies.socket_watch.owners import Owners, sockets_of
 from crosswind.clusters.proxies.socket_watch.sockets import inode_of
 from crosswind.clusters.proxies.taps import Taps
 
@@ -243,7 +243,9 @@ class Doors(Routes):
     def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
         """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket already."""
         inodes = [inode_of(*pair) for pair in ends]
-        owners = self._owners.find(inodes)
+        # Only a search of all the nodes' files shows that none has a socket, and a database has thousands. So the
+        # sockets of the test, which has started this process, are ruled out first.
+        owners = self._owners.find(set(inodes) - sockets_of(os.getppid()))
         for (source, target), inode in zip(ends, inodes, strict=True):
             source_host, _ = source
             if node := owners.get(inode) or self._node_at.get(source_host):

@@ -16,6 +16,8 @@ class Threads:
     def __init__(self, *roots: int) -> None:
         self._roots = roots
         self._descriptors: dict[str, int] = {}
+        # The thread that was running at the last look, and the processes that this look has skipped.
+        self._last_running: tuple[str, Collection[int]] | None = None
 
     def activity(self, skipped: Collection[int]) -> dict[str, bytes] | None:
         """Return {thread: its scheduler statistics}, or None if a thread is running now.
@@ -23,6 +25,13 @@ class Threads:
         Two equal results mean that all threads slept between the calls.
         skipped: the processes to leave out, together with their descendants
         """
+        # A runtime may have a hundred threads. While one keeps running, the others need no look.
+        if self._last_running:
+            task, skipped_before = self._last_running
+            if skipped == skipped_before and self._is_running(task):
+                return None
+            self._last_running = None
+
         activity = {}
         own_pid = os.getpid()
         # The loop appends the children that it finds to this list.
@@ -35,14 +44,19 @@ class Threads:
             for thread in threads:
                 task = f"/proc/{pid}/task/{thread}"
                 if pid != own_pid:  # Our own threads are running now, but our children are still visited.
-                    # The state follows the program's name, which is in brackets.
-                    _, _, fields = self._read(f"{task}/stat").rpartition(b") ")
-                    if fields.startswith((b"R", b"D")):  # it runs, or waits for a disk
+                    if self._is_running(task):
+                        self._last_running = task, skipped
                         return None
                     activity[task] = self._read(f"{task}/schedstat")
                 children = map(int, self._read(f"{task}/children").split())
                 pids += [child for child in children if child not in skipped]
         return activity
+
+    def _is_running(self, task: str) -> bool:
+        """Tell whether a thread runs, or waits for a disk."""
+        # The state follows the program's name, which is in brackets.
+        _, _, fields = self._read(f"{task}/stat").rpartition(b") ")
+        return fields.startswith((b"R", b"D"))
 
     def close(self) -> None:
         while self._descriptors:

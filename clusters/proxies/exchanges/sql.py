@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 
 WRITES = ("INSERT", "UPDATE", "DELETE", "MERGE", "COPY", "REPLACE", "LOAD")
 # A bare SELECT reads no table and calls no function: `SELECT 1`.
@@ -128,6 +129,8 @@ def may_deadlock(names: list[str], text: bytes) -> bool:
     return any(statement.name in names and statement.waits_for_rows for statement in statements(text))
 
 
+# A gate asks at each step about every request that it holds, and an ORM's statements are long.
+@lru_cache(maxsize=256)
 def calls_own_function(request: bytes) -> bool:
     """Tell whether a request seems to call a function that is not built in, and so may read and write any table."""
     called_names = (name.decode().upper() for name in _CALLED.findall(request.translate(None, b'"`')))

@@ -36,12 +36,7 @@ class Owners:
 
     def glance(self) -> dict[int, str]:
         """Return {inode: node} for all sockets of the known processes, without searching for new processes."""
-        return {
-            int(file[len("socket:[") : -1]): node
-            for pid, node in self._known_processes.items()
-            for file in _files(pid)
-            if file.startswith("socket:[")
-        }
+        return {inode: node for pid, node in self._known_processes.items() for inode in sockets_of(pid)}
 
     def hidden(self) -> set[tuple[int, str]]:
         """Return (pid, node) of the running processes whose sockets only root may see."""
@@ -57,6 +52,11 @@ class Owners:
         yield from earlier_processes.items()
         self._known_processes = self._members()
         yield from self._known_processes.items() - earlier_processes.items()
+
+
+def sockets_of(pid: int) -> set[int]:
+    """Return the inodes of the sockets that a process has open."""
+    return {int(file[len("socket:[") : -1]) for file in _files(pid) if file.startswith("socket:[")}
 
 
 def _is_hidden(pid: int) -> bool:

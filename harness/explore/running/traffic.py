@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import asdict
 
 from crosswind.clusters.proxies.polls import Polls
 from crosswind.harness.explore.running.background import Background
 from crosswind.harness.scripted import App
+from crosswind.harness.scripted.at_exchange import Seen
 from crosswind.reports.exploration.result import Message
 
 
@@ -80,7 +80,7 @@ class Traffic:
                 protocol=record.protocol,
                 routine=record.routine,
                 fault=record.fault,
-                is_repeat=self._polls.is_repeat(asdict(record)),
+                is_repeat=self._polls.is_repeat(_poll_entry(record)),
                 variant=self._variants.setdefault(record.content, len(self._variants)),
                 one_way=record.one_way,
                 error=record.error,
@@ -97,3 +97,16 @@ class Traffic:
         ]
         self.messages += new_messages
         return new_messages
+
+
+def _poll_entry(record: Seen) -> dict[str, object]:
+    """Return the fields that `Polls` reads. `dataclasses.asdict` would copy all fields, which is slow."""
+    return {
+        "source": record.source,
+        "side": record.side,
+        "number": record.number,
+        "content": record.content,
+        "one_way": record.one_way,
+        "routine": record.routine,
+        "harmless": record.harmless,
+    }
