@@ -31,6 +31,8 @@ MAX_WAIT_S = 60.0
 MAX_SETTLING_S = 5.0
 _POLL_S = 0.05
 _ACKNOWLEDGEMENT = re.compile(r"(?i)\b(X?ACK|LREM)\b")
+# How long a role that polls the changed tables must do nothing else, until its jobs count as done.
+_JOB_QUIET_S = 0.4
 # Replies are kept only to recognise a lookup that found nothing, and such a reply is short.
 _MAX_KEPT_BYTES = 4096
 STREAM = "its reply is a stream or a long poll, which was passed on and cannot be replayed"
@@ -263,14 +265,31 @@ class Recorder:
 
         A job that is still queued would otherwise be part of every later snapshot.
         """
+        traffic = self._traffic
         replied_s = time.monotonic()
+        traffic.read()
         changes = settled(self._stores, before, self._quiet_s)
-        tables = {fact.table for fact in work(changes)}
-        if not self._traffic.may_find_job(tables, replied_s):
-            return changes
-        while self._traffic.may_find_job(tables, replied_s):
+        active_s = time.monotonic()
+        until_s = active_s + MAX_SETTLING_S
+        tables = set[str]()
+        while True:
+            # The job itself may be queued only after the reply.
+            tables |= {fact.table for fact in work(changes)}
+            first_message = len(traffic.messages)
+            is_due = traffic.may_find_job(tables, replied_s)
+            previous_changes = changes
+            changes = self._stores.read(since=before)
+
+            # A job may read for a while before it writes, and the next job may need another poll.
+            now_s = time.monotonic()
+            has_changed = work(changes) != work(previous_changes)
+            if has_changed or traffic.background.has_work(traffic.messages[first_message:]):
+                active_s = now_s
+            is_polled = traffic.background.pollers.have_looked(tables, replied_s)
+            is_at_work = now_s <= active_s + (_JOB_QUIET_S if is_polled else 0)
+            if not is_due and (not is_at_work or now_s > until_s):
+                return changes
             time.sleep(_POLL_S)
-        return settled(self._stores, before, _POLL_S)
 
     def _add_to_recording(self, request: Request, response: HTTPResponse, body: bytes | None) -> None:
         """Add a finished request to the recording, with its changes and statements. body: None for a stream"""

@@ -7,6 +7,7 @@ request is in flight. `Background.note_idle` reads those of a time in which the 
 |----------------------------------------------|----------------------|
 | which statements are no part of an action?   | `Background.beside`  |
 | has a timer been seen?                       | `has_timers`         |
+| is a role doing more than its timers' work?  | `has_work`           |
 | what comes while the application is idle?    | `IdleTraffic`        |
 | may a role that polls still find a job?      | `Background.pollers` |
 
@@ -123,6 +124,10 @@ class Background:
         """Tell whether a statement has come again, a while later, with no request in between."""
         return bool(self._recurring)
 
+    def has_work(self, messages: Iterable[Message]) -> bool:
+        """Tell whether any of these messages is a statement that is not known to be a timer's."""
+        return any(_is_work(message) and statement_of(message) not in self._recurring for message in messages)
+
     def end_run(self) -> None:
         """Forget the requests that a fault has left without a reply."""
         self._in_flight.clear()
@@ -154,10 +159,15 @@ class Background:
             self._uneven[key] |= self._recurring - equally_frequent
 
             own_statements = equally_frequent - self._uneven[key]
-            own_statements |= set.intersection(*map(_writing_statements, runs)) - self.ticking
+            own_statements |= (
+                set.intersection(*map(_writing_statements, runs)) - self.ticking - self._recurring
+            )
+            # A poll may come before each reply by chance, but it finds the action's job only after the reply.
+            awaited_runs = list(map(_until_reply, runs))
+            own_statements |= set.intersection(*map(_writing_statements, awaited_runs)) - self.ticking
             # A run lasts until its work has ended, so a timer that handles that work comes in each. But it fires at its
             # own times. As a step, it would shift the order in which it happens to fire, which then does not repeat.
-            always_before_reply = set.intersection(*map(_statements_before_reply, runs))
+            always_before_reply = set.intersection(*(set(map(statement_of, run)) for run in awaited_runs))
             action_statements |= own_statements - (self._recurring - always_before_reply)
         return self._unprompted - action_statements
 
@@ -166,10 +176,10 @@ def _statement_counts(run: Sequence[Message]) -> Counter[Statement]:
     return Counter(statement_of(message) for message in run if _is_work(message))
 
 
-def _statements_before_reply(run: Sequence[Message]) -> set[Statement]:
-    """Return the statements up to the client's last message, or all if no message of the client was seen."""
+def _until_reply(run: Sequence[Message]) -> Sequence[Message]:
+    """Return the messages up to the client's last one, or all if no message of the client was seen."""
     last = max((index for index, message in enumerate(run) if message.source == CLIENT), default=len(run))
-    return set(map(statement_of, run[: last + 1]))
+    return run[: last + 1]
 
 
 def _writing_statements(run: Sequence[Message]) -> set[Statement]:

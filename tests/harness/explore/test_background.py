@@ -64,6 +64,18 @@ def test_a_timer_s_write_belongs_to_an_action_only_if_it_comes_before_each_reply
     assert background.beside([runs]) == (set() if is_awaited else {("api", "announce")})
 
 
+def test_a_poll_that_has_found_nothing_before_each_reply_stays_background():
+    tick = Seen(0, 1, "api", "db", "request", "announce", 1, "", False, None, statement="announce")
+    background = Background()
+    background.watch([replace(tick, source="client", side="reply"), tick, replace(tick, time_s=2)], {})
+    reply = Message(0, "client", "api", "reply", "POST /flags -> 201", 0, "http", False, None)
+    empty_poll = [replace(message, harmless=True) for message in run("announce")]
+    short_run = [*empty_poll, *run("insert"), reply, *run("announce")]
+    assert background.beside([[short_run, short_run + empty_poll]]) == {("api", "announce")}
+    assert not background.has_work(empty_poll)
+    assert background.has_work(run("read for a job"))
+
+
 def test_an_idle_time_tells_timers_from_a_job_that_was_left_and_polls_from_writes():
     def at(time_s, *statements):
         return [replace(it, time_s=time_s, is_repeat=time_s > 1 and it.harmless) for it in run(*statements)]
