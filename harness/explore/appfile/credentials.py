@@ -55,6 +55,8 @@ class Keyring:
         self._current = _Login({}, recording.began_s)
         self._lifetime_s = math.inf
         self._has_expired = False
+        # The sets of credentials with which a request has failed.
+        self._refused: set[frozenset[tuple[Recorded, str]]] = set()
         self._logins: dict[object, _Login] = {}
         self._needs = cache(self._find_needs)
 
@@ -80,9 +82,11 @@ class Keyring:
         request = _with_credentials(tokens, recorded.request)
         return replay(request, recorded.status, self._timeout_s, app, note_tokens)
 
-    def expire(self) -> None:
+    def expire(self, requests: Sequence[Recorded], *, were_refused: bool) -> None:
+        if were_refused:
+            self._refused.add(frozenset(self.supplied(requests)))
         age_s = time.monotonic() - self._current.at_s
-        if age_s > _MIN_LIFETIME_S:
+        if were_refused and age_s > _MIN_LIFETIME_S:
             self._lifetime_s = min(self._lifetime_s, age_s)
         self._has_expired = True
         self._logins.clear()
@@ -99,6 +103,15 @@ class Keyring:
             return start
         credentials = self.supplied(requests)
         if not credentials:
+            return start
+        # A guest may get a session with the first item of a cart. A new session would have another cart, so the
+        # recorded one is kept for as long as it works.
+        began_with_work = any(
+            self._does_ordinary_work(supplier, [location]) and not self._needs(supplier)
+            for supplier, location in credentials
+        )
+        if began_with_work and frozenset(credentials) not in self._refused:
+            self._current = _Login({}, self._recording.began_s)
             return start
 
         # A login that stores a session is valid only in the state in which it was made. A login that stores nothing,
@@ -176,11 +189,14 @@ class Keyring:
 
     def _only_passes_on(self, recorded: Recorded, locations: Sequence[str]) -> bool:
         """Tell whether a request does ordinary work, which must not be repeated, and only sets cookies again."""
+        return self._does_ordinary_work(recorded, locations) and bool(self._needs(recorded))
+
+    def _does_ordinary_work(self, recorded: Recorded, locations: Sequence[str]) -> bool:
+        """Tell whether a request is no login, and supplies only cookies beside its work."""
         return (
             recorded.request.method not in READS
             and all(location.startswith(COOKIE) for location in locations)
             and any(fact.table not in self._recording.sessions for fact in work(recorded.changes))
-            and bool(self._needs(recorded))
             and not recorded.may_log_in
         )
 
@@ -202,10 +218,10 @@ class CaseCredentials:
     keyring: Keyring
     requests: Sequence[Recorded]
 
-    def expire(self) -> bool:
+    def expire(self, *, were_refused: bool = True) -> bool:
         if not self.keyring.supplied(self.requests):
             return False
-        self.keyring.expire()
+        self.keyring.expire(self.requests, were_refused=were_refused)
         return True
 
     def refresh(self, site: LoginSite, start: Snapshot | None) -> Snapshot | None:

@@ -59,8 +59,11 @@ class Action:
 class Credentials(Protocol):
     """The tokens and cookies of recorded requests, which can be renewed."""
 
-    def expire(self) -> bool:
-        """Take the credentials for expired. Return False if new ones cannot help."""
+    def expire(self, *, were_refused: bool = True) -> bool:
+        """Take the credentials for expired. Return False if new ones cannot help.
+
+        were_refused: whether a request has just failed with them, so that their age shows how long they last
+        """
 
     def refresh(self, site: Any, start: Any) -> Any:
         """Log in again at a `LoginSite` if that is due, and return the snapshot `start` with the new session."""

@@ -53,6 +53,7 @@ class ExpireCredentials:
     """Make the next reset log in again. It has no effect if the requests have no credentials."""
 
     credentials: Credentials
+    were_refused: bool
 
 
 @dataclass(frozen=True, slots=True)

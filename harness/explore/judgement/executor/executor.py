@@ -95,8 +95,8 @@ class Executor:
                 self._reset(experiment)
             case do.Restart():
                 self._restart(self.layout.programs)
-            case do.ExpireCredentials(credentials):
-                return Observation(experiment, has_effect=credentials.expire())
+            case do.ExpireCredentials(credentials, were_refused):
+                return Observation(experiment, has_effect=credentials.expire(were_refused=were_refused))
             case do.Send():
                 return self._client.send(experiment)
             case do.Faulted():

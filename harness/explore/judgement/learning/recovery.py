@@ -35,7 +35,7 @@ def take(habits: Habits, case: Case, step: Step, symptom: str = "") -> Steps[boo
         yield Restart()
         yield RestartedFor(case.name)
     if step is not Step.RESET and case.credentials:
-        seen = yield ExpireCredentials(case.credentials)
+        seen = yield ExpireCredentials(case.credentials, were_refused=step is Step.LOGIN and bool(symptom))
         return seen.has_effect or step is Step.RESTART
     return step is not Step.LOGIN
 

@@ -118,7 +118,7 @@ def _symptom_of_wear(expected: Expected, run: Run) -> Steps[str]:
     symptom = symptom_of(expected, actions, run)
     is_refused = reply.status.startswith(("3", "4"))
     may_need_login = is_refused and symptom not in memory.cures
-    if may_need_login and (yield from take(expected.habits, expected.case, Step.LOGIN)):
+    if may_need_login and (yield from take(expected.habits, expected.case, Step.LOGIN, symptom)):
         after_login = yield from plain_run(expected, actions)
         if not symptom_of(expected, actions, after_login):
             yield Cured(symptom, Step.LOGIN)

@@ -83,3 +83,25 @@ def test_a_login_is_repeated_with_its_form_but_other_work_is_not(server):
     assert credentials.expire()
     assert (status(), server.paths) == ("200", ["/form", "/login", "/pay"])
     assert not CaseCredentials(keyring, recording.requests[:1]).expire()
+
+
+@pytest.mark.parametrize(
+    ("form", "were_refused", "is_renewed"),
+    [(b"item=7", False, False), (b"item=7", True, True), (b"password=secret", False, True)],
+)
+def test_a_session_that_began_with_work_outlasts_a_restart(form, were_refused, is_renewed, monkeypatch):
+    start = Snapshot(())
+    changes = (Change("carts", "1", None, {"item": 7}),)
+    first = Request("api", "POST", "/first", [], form)
+    second = Request("api", "POST", "/second", [("Cookie", "sid=0123456789abcdef")], b"")
+    requests = [
+        Recorded(first, "200", start, start, changes, tokens={"cookie sid": "0123456789abcdef"}),
+        Recorded(second, "200", start, start, changes),
+    ]
+    logins = []
+    monkeypatch.setattr(Keyring, "_fetch_tokens", lambda _, request, app: logins.append(request) or {})
+    credentials = CaseCredentials(Keyring(Recording(2, requests), 60), requests[1:])
+    credentials.expire(were_refused=were_refused)
+    stores = SimpleNamespace(reset=bool, read=lambda since=None: ())
+    credentials.refresh(SimpleNamespace(app=None, stores=stores), start)
+    assert bool(logins) is is_renewed

@@ -80,7 +80,7 @@ class _Session:
             connection.close()
         return Reply(Answer.SUCCESS)
 
-    def expire(self):
+    def expire(self, were_refused):
         self._with_session = None
         return True
 
