@@ -16,6 +16,7 @@ from crosswind.harness.explore.judgement.messages import may_have_written
 from crosswind.harness.explore.judgement.model.habits import Habits
 from crosswind.harness.explore.judgement.model.lessons import (
     Awaited,
+    CameOnce,
     Cause,
     Excluded,
     Kind,
@@ -42,10 +43,12 @@ class _Arrival:
 
 
 def examine_late_work(habits: Habits, case: Case, action: Action) -> Steps[bool]:
-    """Measure each new kind of an action's late work. Return whether earlier runs may have missed some of it."""
-    kinds = habits.pace.unexamined(action.name)
+    """Measure each new kind of an action's late work. Return whether that makes the earlier runs outdated."""
+    changes = habits.pace.unexamined(action.name)
+    kinds = set(map(kind_of, changes))
     if not kinds or habits.rules.quiet_s:
         return False
+    are_new_rows = all(change.is_surplus for change in changes)
     yield LateKindsExamined(frozenset(kinds))
 
     # The first run ends at a tick, so the second waits for a whole period.
@@ -53,9 +56,13 @@ def examine_late_work(habits: Habits, case: Case, action: Action) -> Steps[bool]
         yield habits.reset(case)
         yield Send(action)
         arrivals = yield from _arrivals(habits, case, kinds, SLOWEST_S, after=action.name)
+        if not arrivals:
+            # A task of the application's start may have fallen into the first run, which then differs from all others.
+            # It is cheaper to begin anew than to probe. An update needs its probes, since a cache may explain it.
+            if are_new_rows:
+                yield CameOnce(action.name, frozenset(kinds))
+            return are_new_rows
         kinds = set(arrivals)
-        if not kinds:
-            return False
     slow_s = {
         kind: arrival.after_s
         for kind, arrival in arrivals.items()

@@ -57,7 +57,10 @@ def prepare(model: Model, case: Case) -> Steps[Expected]:
 def _verified(model: Model, case: Case) -> Steps[Expected]:
     """Learn a case, and again if checksums show that a reset has missed a change."""
     habits = model.habits
-    yield from end_timers(habits, case)
+    # Late work of earlier trials must not be learned as noise. If there are earlier runs to compare with, a control
+    # shows whether any has come, and only then is a restart needed.
+    if not model.has_runs_of(case):
+        yield from end_timers(habits, case)
     # Checksums read whole tables. They are compared once for each action, and once more at the end of the search.
     if habits.verified.issuperset(case.actions):
         expected = yield from _recovered(model, case)

@@ -71,6 +71,9 @@ def _wait_for_work(
             return math.inf
         if is_known(seen.state, count):
             return POLL_S
+        # The first run of an action gets the whole wait, since more work may follow its jobs.
+        if not is_first and (after_jobs_s := habits.after_jobs_s(case, seen.state)):
+            return after_jobs_s
         if seen.polling and seen.polling.is_due:
             return math.inf
         waits = usual_waits.during(seen)

@@ -190,7 +190,7 @@ class Expected:
     def patience_s(self, matches: Collection[Match], seen: Observation) -> float | None:
         """Return how long a wrong state must last, or None if the application gets the whole wait to mend it."""
         if self.is_lasting(matches):
-            return self.waits.quiet_s
+            return self.habits.after_jobs_s(self.case, seen.state) or self.waits.quiet_s
         # A row that no run without faults has may be a job for later.
         has_job = any(self.comparison.is_unusual(found) for match in matches for found in match.differences)
         return _WAKING_S if not has_job and self.waits.all_sleep(seen) else None

@@ -17,7 +17,7 @@ from crosswind.harness.explore.judgement.model.background import Background
 from crosswind.harness.explore.judgement.model.lessons import Learned, Lesson, TrialBegins, Verified
 from crosswind.harness.explore.judgement.model.memory import Memory
 from crosswind.harness.explore.judgement.model.pace import Pace
-from crosswind.harness.explore.judgement.model.waits import Waits
+from crosswind.harness.explore.judgement.model.waits import FIRST_QUIET_S, Waits
 from crosswind.harness.explore.judgement.settings import Settings
 from crosswind.harness.explore.state import State, View
 
@@ -75,14 +75,26 @@ class Habits:
             is_awaited=not self.pace.awaited.isdisjoint(case.actions),
         )
 
+    def after_jobs_s(self, case: Case, state: State) -> float | None:
+        """Return how long a state must last whose jobs have all finished, or None if its rows do not show that."""
+        waits = self.waits(case)
+        if self.rules.quiet_s or waits.is_awaited or not self.pace.job_rows.are_finished(self.work(state)):
+            return None
+        return min(waits.quiet_s, max(FIRST_QUIET_S, waits.pause_s))
+
     def wait(self, case: Case, stay_s: Callable[[Observation], float | None], within_s: float = 0.0) -> Wait:
         """Return the experiment that waits for the work of a case. The arguments are those of `Wait`."""
         return Wait(stay_s, within_s, self.waits(case).quiet_s, self.work)
 
     def restarted(self, case: Case) -> Sequence[str]:
         """Return the roles that are restarted with each reset of a case."""
-        names = {case.name, *(action.name for action in case.actions)}
-        return self.layout.programs if names & self.memory.needs_restart else self.rules.restart
+        return self.layout.programs if self.needs_restart(case) else self.rules.restart
+
+    def needs_restart(self, case: Case) -> bool:
+        """Tell whether the programs were seen to remember a case, or one of its actions, despite a reset."""
+        return not self.memory.needs_restart.isdisjoint(
+            [case.name, *(action.name for action in case.actions)]
+        )
 
     def reset(self, case: Case, *, restarts: bool = True) -> Reset:
         """Return the experiment that takes the application back to the start of a case."""

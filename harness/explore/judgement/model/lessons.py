@@ -116,6 +116,14 @@ class LateKindsExamined(Lesson):
 
 
 @dataclass(frozen=True)
+class CameOnce(Lesson):
+    """These late changes have followed only one run of an action. They are not awaited, unless they come again."""
+
+    action: str
+    kinds: frozenset[Kind]
+
+
+@dataclass(frozen=True)
 class Awaited(Lesson):
     """These actions were watched for longer than usual, so a pause in their work may be a poll's."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
+from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.experiments import Layout, MuteFiles, Observation, Verify
 from crosswind.harness.explore.judgement.messages import Call
 from crosswind.harness.explore.judgement.model import lessons
@@ -98,6 +99,10 @@ class Model:
             case LateWork(calls, changes):
                 self.routine_calls |= calls
                 self.routine_changes.add(pattern for change in changes for pattern in patterns_of(change))
+
+    def has_runs_of(self, case: Case) -> bool:
+        """Tell whether a case has one action, which an earlier case has learned from the same start."""
+        return len(case.actions) == 1 and (case.actions, case.start) in self._shared_runs
 
     def repaired_tables(self, title: str) -> frozenset[str]:
         return self.repaired.get(title, frozenset())

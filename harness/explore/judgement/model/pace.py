@@ -9,7 +9,14 @@ from itertools import pairwise
 from crosswind.harness.explore.judgement.actions import Action
 from crosswind.harness.explore.judgement.experiments import Observation, Wait
 from crosswind.harness.explore.judgement.messages import late_writes, may_have_written
-from crosswind.harness.explore.judgement.model.lessons import Awaited, Kind, LateKindsExamined, Lesson
+from crosswind.harness.explore.judgement.model.job_rows import JobRows
+from crosswind.harness.explore.judgement.model.lessons import (
+    Awaited,
+    CameOnce,
+    Kind,
+    LateKindsExamined,
+    Lesson,
+)
 from crosswind.harness.explore.state import Difference, View, differences
 from crosswind.harness.explore.state.noise import Noise
 
@@ -32,6 +39,7 @@ class Pace:
     queuing:     the actions whose work went on after a poll
     polled:      for each action, the polls that have seen its work
     awaited:     the actions whose late work was watched for longer than usual
+    job_rows:    how the rows of finished jobs look
     """
 
     def __init__(self, noise: Noise, workers: Collection[str]) -> None:
@@ -39,6 +47,7 @@ class Pace:
         self.queuing: set[str] = set()
         self.polled: dict[str, set[str]] = {}
         self.awaited: set[Action] = set()
+        self.job_rows = JobRows()
         self._noise = noise
         self._workers = workers
         # By action, and by kind and whether it came unannounced: the longest pause before a change.
@@ -50,6 +59,11 @@ class Pace:
             case Observation(experiment=Wait() as wait) if wait.after:
                 self._fit_pauses(wait, entry)
                 self._fit_messages(wait.after, entry)
+                earlier_views = [before for before, _, _ in changes_in(wait, entry)]
+                self.job_rows.fit([*earlier_views, wait.work(entry.state)])
+            case CameOnce(action, kinds):
+                for kind in kinds:
+                    self._pauses[action].pop((kind, True), None)
             case LateKindsExamined(kinds):
                 self._examined |= kinds
             case Awaited(actions):
@@ -74,13 +88,13 @@ class Pace:
             if seen.polling.found_work:
                 self.queuing.add(action)
 
-    def unexamined(self, action: str) -> set[Kind]:
-        """Return the kinds of an action's unannounced work that no probe has examined."""
-        return {
-            kind
+    def unexamined(self, action: str) -> list[Difference]:
+        """Return a change for each kind of an action's unannounced work that no probe has examined."""
+        return [
+            change
             for (kind, is_unannounced), (_, change) in self._pauses.get(action, {}).items()
             if is_unannounced and kind not in self._examined and not self._noise.hides(change)
-        }
+        ]
 
     def gap_s(self, actions: Iterable[str], *, only_unannounced: bool = False) -> float:
         """Return the longest pause within the late work of these actions, or 0 if they have none."""
