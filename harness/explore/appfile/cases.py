@@ -62,6 +62,8 @@ class Chooser:
         self._examples = sorted(self._make_examples(), key=lambda example: example.index)
         # The tables with recorded work that a restart has not brought back.
         self._lost_tables: set[str] = set()
+        # The examples whose replay was compared with their recording. Once is enough for all their cases.
+        self._replayed: set[Example] = set()
 
     def cases(
         self, selected_names: Sequence[str] = (), extend: Callable[[list[Case]], list[Case]] = list
@@ -79,14 +81,7 @@ class Chooser:
         cases += self._races(kinds, is_named=bool(selected_names))
         cases += self._lookups()
 
-        # What can lose data is tried first, and logins and GETs last.
-        example_by_action = {example.action: example for example in self._examples}
-        cases.sort(
-            key=lambda case: partners.turn(
-                [example_by_action[action] for action in case.actions if action in example_by_action]
-            )
-        )
-        cases = extend(cases)
+        cases = extend(partners.in_turn(cases, self._examples))
         if not selected_names:
             return cases
 
@@ -241,6 +236,8 @@ class Chooser:
         Recorded work that the replay lacks is reported as a blind spot. For example, the recording may have filled a
         cache that now saves the request a write.
         """
+        if example in self._replayed:
+            return case
         missing_work = _expect_work(example, bench)
         # The missing work may have been a timer's. So learn what changes without a request, unless that is known
         # already, and replay the request again.
@@ -262,6 +259,7 @@ class Chooser:
         for table in sorted({fact.table for fact in missing_work}):
             reason = "it was recorded, but a replay lacks it; if the service remembers it, name that role in `restart`"
             self._account.leave_out(BLIND_SPOTS, f"the work of {example.action.name} in `{table}`", reason)
+        self._replayed.add(example)
         return case
 
     def _races(self, kinds: list[list[Example]], *, is_named: bool) -> Iterator[Case]:

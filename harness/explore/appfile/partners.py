@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from functools import cached_property
+from operator import itemgetter
 
 from crosswind.harness.explore.appfile.checks import reads_first, writes_blindly
 from crosswind.harness.explore.appfile.recorder import Recorded
@@ -76,7 +78,12 @@ class Example:
 
     @cached_property
     def seems_to_log_in(self) -> bool:
-        """Tell whether the request gets a cookie for a password, which in GraphQL may be a part of the query's text."""
+        """Tell whether the request gets an OAuth token, or a cookie for a password.
+
+        In GraphQL, the password may be a part of the query's text.
+        """
+        if "grant_type" in self.recorded.request.fields:
+            return True
         has_cookie = any(location.startswith(COOKIE) for location in self.recorded.tokens)
         return self.recorded.may_log_in or (has_cookie and "password" in self.words)
 
@@ -152,7 +159,26 @@ def risk(pair: Pair) -> Risk:
     return Risk.OTHER
 
 
-def turn(examples: Sequence[Example]) -> tuple[bool, Risk, bool]:
+def in_turn(cases: Sequence[Case], examples: Sequence[Example]) -> list[Case]:
+    """Return the cases in the order in which to try them: first what can lose data, and logins and GETs last."""
+    example_of = {example.action: example for example in examples}
+    counts = Counter[tuple[bool, Risk]]()
+    keyed_cases = []
+
+    def turn_of(case: Case) -> tuple[bool, Risk, bool]:
+        return _turn([example_of[action] for action in case.actions if action in example_of])
+
+    for case in sorted(cases, key=turn_of):
+        goes_last, case_risk, _ = turn_of(case)
+        if case.is_likely:
+            counts[goes_last, case_risk] += 1
+        # The two highest risks alternate, since a short search may not get through all races of one.
+        group = max(case_risk, Risk.DOUBLE_INSERT)
+        keyed_cases.append(((goes_last, group, counts[goes_last, case_risk]), case))
+    return [case for _, case in sorted(keyed_cases, key=itemgetter(0))]
+
+
+def _turn(examples: Sequence[Example]) -> tuple[bool, Risk, bool]:
     """Return a key that sorts the cases of one or two examples. Logins and GETs go last.
 
     Among races of one risk, a request's race with its copy comes before its races with other requests.

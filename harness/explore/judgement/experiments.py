@@ -53,7 +53,7 @@ class ExpireCredentials:
     """Make the next reset log in again. It has no effect if the requests have no credentials."""
 
     credentials: Credentials
-    were_refused: bool
+    were_refused: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,7 +29,7 @@ from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.running.runner import FailsWithoutFault
 from crosswind.harness.explore.running.survey import note_unseen
 from crosswind.harness.explore.search.progress import Progress
-from crosswind.harness.explore.search.queue import Round
+from crosswind.harness.explore.search.queue import END_OF_FIRST_ROUND, MIDDLE_OF_FIRST_ROUND, Round
 from crosswind.harness.explore.state import StoreError
 from crosswind.harness.scripted import Crashed
 from crosswind.reports.account import Effect
@@ -48,8 +48,13 @@ from crosswind.reports.exploration.result import (
     Trial,
 )
 
+# Each race gets so many orders before any gets more. A request with a hundred statements has dozens of likely orders,
+# which would keep the other races waiting. benchmarks/real_applications.py shows the time to the first race.
+_OPENING_ORDERS = 4
 # By so many rounds the later trials of a case with a finding are put off, since most would show it again.
 _AFTER_A_FINDING = 2
+# The same for a case that needs a restart with each reset. One of its trials takes as long as dozens of others.
+_WITH_RESTARTS = 3
 # For estimates: the trials of a case in the first round, and as how many trials its learning counts.
 _USUAL_TRIALS, _LEARNING_TRIALS = 4, 2
 
@@ -130,13 +135,23 @@ class CaseSource:
         left = self.first_round_left if made or self.is_closed else _USUAL_TRIALS
         return self._first_round_s * (1 + left / (made + _LEARNING_TRIALS))
 
-    def due(self) -> int | None:
+    def due(self) -> float | None:
         number = self._source.due() if self._source else Round.FIRST
         if number is None or self.is_closed:
             return None
-        if number != Round.FIRST and self._has_finding:
-            number += _AFTER_A_FINDING
-        return number if self.case.is_likely else number + 1
+        delay = 0
+        if self._has_finding:
+            delay += _AFTER_A_FINDING
+        if self._model.habits.needs_restart(self.case):
+            delay += _WITH_RESTARTS
+        if not self.case.is_likely:
+            return number + delay + 1
+        if number != Round.FIRST:
+            return number + delay
+        if delay:
+            return END_OF_FIRST_ROUND
+        trial_count = len(self._result.trials) if self._source else 0
+        return Round.FIRST if self.is_race and trial_count < _OPENING_ORDERS else MIDDLE_OF_FIRST_ROUND
 
     def next(self) -> Plan | None:
         self._source = self._source or self._application.renewing(self._begin)

@@ -38,10 +38,15 @@ class Round(IntEnum):
     ASSUMED = 1_000_000
 
 
+# The places of trials that belong to the first round, but let other trials of that round go first.
+MIDDLE_OF_FIRST_ROUND = Round.FIRST + 0.25
+END_OF_FIRST_ROUND = Round.FIRST + 0.5
+
+
 class Source(Protocol):
     """Plans trials and learns from them: the faults of one request, the orders of one race, the calls of one disk."""
 
-    def due(self) -> int | None:
+    def due(self) -> float | None:
         """Return the round of the next trial, or None if there is none now. This runs nothing."""
 
     def next(self) -> Plan | None:
@@ -70,8 +75,8 @@ class Queue:
         self._sources = sources
         self._seed = seed
         self._indices = {id(source): index for index, source in enumerate(sources)}
-        self._taken = Counter[tuple[int, int]]()  # {(a source's index, a round): the trials taken}
-        self._heap: list[tuple[int, int, float, int]] = []  # the keys of `_key`
+        self._taken = Counter[tuple[int, float]]()  # {(a source's index, a round): the trials taken}
+        self._heap: list[tuple[float, int, float, int]] = []  # the keys of `_key`
         self._waiting: set[int] = set()  # the indices of the sources in the heap
         for source in sources:
             self.put(source)
@@ -100,12 +105,12 @@ class Queue:
             self.put(self._sources[index])  # another source has measured a cost since
         return None
 
-    def _key(self, index: int) -> tuple[int, int, float, int] | None:
+    def _key(self, index: int) -> tuple[float, int, float, int] | None:
         """Return a source's round, its turn in that round, a random tie breaker and its index; or None if not due."""
         round_number = self._sources[index].due()
         if round_number is None:
             return None
-        if round_number == Round.FIRST:
+        if round_number <= END_OF_FIRST_ROUND:
             return round_number, 0, 0.0, index
         turn = self._taken[index, round_number] // (TURN if round_number < Round.ASSUMED else 1)
-        return round_number, turn, Random(f"{self._seed}/{round_number:d}/{index}").random(), index
+        return round_number, turn, Random(f"{self._seed}/{int(round_number)}/{index}").random(), index

@@ -127,6 +127,24 @@ def test_the_first_round_begins_with_two_edits_of_a_row_and_then_a_checked_inser
     assert "POST /votes+POST /votes" not in titles
 
 
+def test_edits_of_a_row_and_checked_inserts_alternate_and_an_oauth_login_goes_last():
+    def edit(table, column):
+        change = Change(table, "1", {column: "a"}, {column: "b"})
+        return in_sql(f"PUT /{table}/{column}", change, f"SELECT {table}", f"UPDATE {table}")
+
+    def insert(line, table):
+        return in_sql(line, Change(table, "5", None, {"name": "red"}), f"SELECT {table}", f"INSERT {table}")
+
+    titles = first_round(
+        insert("POST /token grant_type=password", "grants"),
+        *(edit(table, column) for table in ("users", "shops") for column in ("name", "town")),
+        insert("POST /tags", "tags"),
+    )
+    assert [title.split()[0] for title in titles[:3]] == ["PUT", "POST", "PUT"]
+    assert "/token" in titles[-1]
+    assert "/token" not in titles[1]
+
+
 @pytest.mark.parametrize(
     ("statements", "protocol", "can_wait"),
     [
