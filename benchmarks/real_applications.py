@@ -40,6 +40,7 @@ class Measured:
 
     races: dict[str, float]
     result: dict[str, Any]
+    wall_s: float
 
 
 def install(name: str, options: argparse.Namespace) -> Path:
@@ -73,11 +74,13 @@ def explore(crosswind: Path, folder: Path, log: Path, options: argparse.Namespac
         *options.case,
         "--time-limit",
         options.time_limit,
+        f"--seed={options.seed}",
         "--",
         "bash",
         "e2e.sh",
     ]
-    began_s = time.monotonic()
+    launched_s = time.monotonic()
+    began_s = launched_s
     # {the line that reports a race: the seconds from the end of the recording until it first appeared}
     races = dict[str, float]()
     report = None
@@ -99,7 +102,7 @@ def explore(crosswind: Path, folder: Path, log: Path, options: argparse.Namespac
     # The exit codes 0 and 1 are a pass and a failure. Any other means that there is no verdict.
     if report is None or process.returncode not in (0, 1):
         return None
-    return Measured(races, json.loads(report.read_text()))
+    return Measured(races, json.loads(report.read_text()), time.monotonic() - launched_s)
 
 
 def cost_of(cases: list[dict[str, Any]]) -> str:
@@ -110,7 +113,7 @@ def cost_of(cases: list[dict[str, Any]]) -> str:
 
 
 def show(name: str, side: str, run: Measured) -> bool:
-    """Print one line of figures, and return whether the application's known races were found in time.
+    """Print the figures of a run, and return whether the application's known races were found in time.
 
     side: "old" or "new", the checkout that has made the run
     """
@@ -129,11 +132,15 @@ def show(name: str, side: str, run: Measured) -> bool:
         "cost of a trial": cost_of(run.result["cases"]),
         "cost under faults": cost_of([case for case in run.result["cases"] if len(case["actions"]) == 1]),
         "cases without a verdict": sum(bool(case["problem"]) for case in run.result["cases"]),
+        "wall time": f"{run.wall_s:.0f} s",
+        "load": f"{os.getloadavg()[0]:.1f}",
     }
     if name == "kinto":
         figures["lost PATCH"] = found_lost_patch
     cells = [f"{label}: {figure}" for label, figure in figures.items()]
     print(f"{name:<10} {side}  {', '.join(cells)}", flush=True)
+    activities = sorted(run.result.get("seconds_of", {}).items(), key=lambda activity: -activity[1])
+    print(" " * 15, ", ".join(f"{activity} {seconds:.0f} s" for activity, seconds in activities), flush=True)
 
     if name not in TRUE_RACES:
         return True
@@ -157,6 +164,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--old", type=Path, help="an older checkout, with its .venv")
     parser.add_argument("--side", choices=["old", "new"], help="run only this one")
     parser.add_argument("--time-limit", default="3m")
+    parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--case", action="append", default=[], help="explore only this request or race")
     options = parser.parse_args()
 
