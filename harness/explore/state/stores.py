@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import re
 import signal
@@ -53,6 +54,8 @@ from crosswind.system.servers import (
 )
 
 _SESSION_ID = re.compile(r"[\w-]{16,}")
+# A cookie may also wrap the id of its user or its tenant. Such an id is no longer than a UUID.
+_WRAPPED_ID = re.compile(r"[^\W_]{40,}")
 # {a kind of store: (its role, its driver, how to install the driver)}
 _DRIVERS = {
     "mysql": (MySQL, "pymysql", mysql.NO_DRIVER),
@@ -394,8 +397,10 @@ class Stores:
         """Return the tables that hold the sessions of these cookies.
 
         A table counts if the key of one of its changed rows contains a part of a cookie, or the SHA-256 of that part.
+        A cookie may also wrap the id of its session in JSON and Base64.
         """
         parts = {part for cookie in cookies for part in _SESSION_ID.findall(unquote(cookie))}
+        parts |= {part for wrapper in parts for part in _WRAPPED_ID.findall(_json_in(wrapper))}
         parts |= {hashlib.sha256(part.encode()).hexdigest() for part in parts}
         return {
             table
@@ -423,6 +428,15 @@ class Stores:
         return tuple(
             sorted(changes, key=lambda change: (change.table, change.key, str(change.old), str(change.new)))
         )
+
+
+def _json_in(text: str) -> str:
+    """Return the JSON object that a text spells in Base64, or "" if it is something else."""
+    try:
+        decoded = base64.urlsafe_b64decode(f"{text}==").decode()
+    except ValueError:
+        return ""
+    return decoded if decoded.startswith("{") else ""
 
 
 @contextmanager
