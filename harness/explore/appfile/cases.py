@@ -240,8 +240,9 @@ class Chooser:
             return case
         missing_work = _expect_work(example, bench)
         # The missing work may have been a timer's. So learn what changes without a request, unless that is known
-        # already, and replay the request again.
-        if missing_work and bench.watch_idle(None):
+        # already. It may also have been late, and another replay costs far less than a restart.
+        if missing_work:
+            bench.watch_idle(None)
             missing_work = _expect_work(example, bench)
 
         # The service may skip the work because it remembers the request in its memory. A restart would then bring the

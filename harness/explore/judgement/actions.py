@@ -125,6 +125,10 @@ class NotJudged(CaseProblem):
         self.validity = validity
 
 
+class Postponed(CaseProblem):
+    """A case has turned out to be slow before its first control. It begins anew after the cheaper cases."""
+
+
 class LeftOut(CaseProblem):
     """A case has no start from which it works. `effect` says what that means for the verdict.
 

@@ -13,7 +13,7 @@ from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.faults.points import Selection
 from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.faults.source import FaultSource
-from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged
+from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged, Postponed
 from crosswind.harness.explore.judgement.application import Application
 from crosswind.harness.explore.judgement.blind_spots import note_unjudged
 from crosswind.harness.explore.judgement.case_facts import note_case
@@ -154,7 +154,10 @@ class CaseSource:
         return Round.FIRST if self.is_race and trial_count < _OPENING_ORDERS else MIDDLE_OF_FIRST_ROUND
 
     def next(self) -> Plan | None:
-        self._source = self._source or self._application.renewing(self._begin)
+        try:
+            self._source = self._source or self._application.renewing(self._begin)
+        except Postponed:
+            return None  # `due` now gives a later place
         return self._application.renewing(self._source.next)
 
     def _begin(self) -> FaultSource | RaceSource:

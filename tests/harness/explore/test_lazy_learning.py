@@ -1,16 +1,21 @@
 """Waits, probes and restarts are left out only where earlier runs show that they are needless. The clock is virtual."""
 
+import base64
+import json
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from crosswind.harness.explore.judgement import experiments as do
-from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.explore.judgement.actions import Case, Postponed
 from crosswind.harness.explore.judgement.learning.preparing import prepare
 from crosswind.harness.explore.judgement.model.job_rows import JobRows
-from crosswind.harness.explore.judgement.model.lessons import MayHaveTimer
+from crosswind.harness.explore.judgement.model.lessons import MayHaveTimer, NeedsRestart
 from crosswind.harness.explore.judgement.model.waits import is_over
-from crosswind.harness.explore.state import Change, Masks
+from crosswind.harness.explore.judgement.trials.task import Task
+from crosswind.harness.explore.state import Change, Masks, Stores
+from crosswind.harness.explore.state.tracker import Store
 from tests.harness.explore.test_judgement_loop import SWEEP, VOTE, Poll, votes
 
 
@@ -74,6 +79,17 @@ def test_only_the_first_run_waits_long_after_its_jobs_have_finished():
     assert max(later_s) < first_s - 0.1
 
 
+def test_a_job_that_is_slower_than_the_first_is_still_awaited():
+    class Slowing(Later):
+        def state_at(self, state, age_s):
+            return super().state_at(state, age_s / 4 if self.waits_s else age_s)
+
+    poll = Slowing(votes(2))
+    expected = poll.session.run(prepare(poll.session.model, Case((VOTE, VOTE))))
+    assert {run.state[-1].new["state"] for run in expected.all_runs()} == {"done"}
+    assert not poll.counts()[do.Idle]
+
+
 @pytest.mark.parametrize("is_mended", [False, True], ids=["bug", "twin"])
 def test_a_new_difference_gets_the_whole_wait_although_its_jobs_have_finished(is_mended):
     class Mending(Later):
@@ -95,6 +111,19 @@ def test_a_task_of_the_start_in_the_first_run_is_neither_probed_nor_awaited_agai
     assert not poll.session.model.cases["vote+vote"].waits.gap_s
 
 
+@pytest.mark.parametrize(("stage", "is_probed"), [("running", False), ("new", True), ("done", True)])
+def test_a_late_row_is_probed_for_a_buffer_unless_a_job_was_running(stage, is_probed):
+    class Indexing(Later):
+        def state_at(self, state, age_s):
+            job_stage = "new" if age_s < 0.1 else stage if age_s < 0.3 else "done"
+            return (*state, *jobs(job_stage), *([SWEEP] if age_s > 0.2 else []))
+
+    poll = Indexing(votes(2))
+    assert not poll.settle().first.run.finding
+    assert (poll.counts()[do.Send] > 3) is is_probed
+    assert "sweeps" in poll.session.model.cases["vote+vote"].changes
+
+
 @pytest.mark.parametrize("does_timer_fire", [False, True])
 def test_a_known_action_needs_a_restart_only_if_a_timer_of_an_earlier_trial_shows(does_timer_fire):
     class Resending(Poll):
@@ -110,3 +139,30 @@ def test_a_known_action_needs_a_restart_only_if_a_timer_of_an_earlier_trial_show
     assert poll.counts()[do.Restart] == does_timer_fire
     assert expected.changes == ["polls"]
     assert not list(expected.comparison.noise)
+
+
+def test_a_case_that_turns_out_to_need_restarts_is_postponed_once_and_then_gets_them():
+    class Caching(Poll):
+        def perform(self, experiment):
+            if not isinstance(experiment, do.Locate):
+                return super().perform(experiment)
+            self.session.append(NeedsRestart(VOTE.name))
+            return do.Observation(experiment, located=experiment.case)
+
+    poll = Caching(votes(1))
+    task = Task(Case((VOTE, VOTE), locate=print))
+    with pytest.raises(Postponed):
+        poll.settle(task)
+    assert not poll.counts()[do.Send]
+    assert poll.settle(task).repetition.run.finding
+    assert {step.roles for step in poll.experiments if isinstance(step, do.Reset)} == {("api",)}
+
+
+def test_a_session_is_recognised_within_base64_but_its_user_is_no_session():
+    ids = {"session": "5e55" * 16, "users": "05e4" * 8, "training_sessions": "7a17" * 16}
+    changes = [Change(table, key, None, {"id": key}) for table, key in ids.items()]
+    tracker = SimpleNamespace(delta=dict, changes=lambda delta: changes, close=list)
+    cookie = base64.b64encode(json.dumps({"token": ids["session"], "sub": ids["users"]}).encode()).decode()
+    with Stores([Store("db", "exchanges", tracker=lambda remarks: tracker)]) as stores:
+        stores.read()
+        assert stores.tables_named_by([cookie, "x" * 17, "\xe4" * 20]) == {"session"}

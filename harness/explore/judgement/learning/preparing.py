@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.explore.judgement.actions import Case, CaseProblem, LeftOut, NotJudged
+from crosswind.harness.explore.judgement.actions import Case, CaseProblem, LeftOut, NotJudged, Postponed
 from crosswind.harness.explore.judgement.experiments import (
     FileProbe,
     Idle,
@@ -38,7 +38,7 @@ def start_cluster() -> Steps[None]:
 
 
 def prepare(model: Model, case: Case) -> Steps[Expected]:
-    """Return what a case does without faults, and learn that first if need be. Raises NotJudged and LeftOut."""
+    """Return what a case does without faults, and learn that first if need be. Raises CaseProblem."""
     yield from start_cluster()
     expected = model.cases.get(case.title)
     if expected and expected.is_learned:
@@ -100,7 +100,7 @@ def _recovered(model: Model, case: Case) -> Steps[Expected]:
         try:
             expected = yield from _located(model, case)
         except CaseProblem as error:
-            if _is_needless(error):
+            if _is_needless(error) or isinstance(error, Postponed):
                 raise
         else:
             yield lessons.Cured(symptom, step)
@@ -130,7 +130,10 @@ def _is_needless(problem: CaseProblem) -> bool:
 
 def _located(model: Model, case: Case) -> Steps[Expected]:
     if case.locate:
+        was_slow = model.habits.needs_restart(case)
         seen = yield Locate(case)
+        if model.habits.needs_restart(case) and not was_slow:
+            raise Postponed("it needs a restart with each reset")
         assert seen.located
         yield lessons.CaseBegins(seen.located, seen.probes)
     else:

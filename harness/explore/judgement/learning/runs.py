@@ -77,6 +77,8 @@ def _wait_for_work(
         if seen.polling and seen.polling.is_due:
             return math.inf
         waits = usual_waits.during(seen)
+        if not quiet_s and habits.pace.job_rows.are_under_way(habits.work(seen.state)):
+            return max(WORKER_QUIET_S, waits.quiet_s)
         if quiet_s or not is_first:
             return waits.quiet_s
         may_be_polled = waits.has_workers and not waits.all_sleep(seen)

@@ -46,6 +46,11 @@ class JobRows:
         stages = {self._stage_of(row) for row in _new_rows(work) if row.table in job_tables}
         return bool(stages) and stages <= self._final - self._passing
 
+    def are_under_way(self, work: View) -> bool:
+        """Tell whether the work has a job in a stage that earlier jobs have left, and in which none has ended."""
+        stages = {self._stage_of(row) for row in _new_rows(work) if row.table in self._columns}
+        return not stages.isdisjoint(self._passing - self._final)
+
     def _stage_of(self, row: Fact) -> _Stage:
         columns = self._columns.get(row.table, ())
         values = (

@@ -73,7 +73,10 @@ class Pace:
         pauses = self._pauses[wait.after]
         for before, after, pause_s in changes_in(wait, seen):
             # A job that waits in a store is changed or deleted by its worker, so the state shows that work is due.
-            is_unannounced = before <= after
+            # So does a job that is running: its row has changed since the reply, and has changed again by the end.
+            passing_rows = before - wait.work(seen.timeline[0].state) - wait.work(seen.state)
+            has_running_job = any(row.kind == "insert" for row in passing_rows)
+            is_unannounced = before <= after and not has_running_job
             for change in differences(after, before):
                 key = kind_of(change), is_unannounced
                 if key not in pauses or pauses[key][0] < pause_s or self._noise.hides(pauses[key][1]):
