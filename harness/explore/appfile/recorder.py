@@ -31,8 +31,10 @@ MAX_WAIT_S = 60.0
 MAX_SETTLING_S = 5.0
 _POLL_S = 0.05
 _ACKNOWLEDGEMENT = re.compile(r"(?i)\b(X?ACK|LREM)\b")
-# How long a role that polls the changed tables must do nothing else, until its jobs count as done.
+# How long a role that polls the changed tables must do nothing else, until its jobs count as done. Work that has
+# come in several steps gets more time, since it may pause between them.
 _JOB_QUIET_S = 0.4
+_LONG_JOB_QUIET_S = 1.3
 # Replies are kept only to recognise a lookup that found nothing, and such a reply is short.
 _MAX_KEPT_BYTES = 4096
 STREAM = "its reply is a stream or a long poll, which was passed on and cannot be replayed"
@@ -272,6 +274,7 @@ class Recorder:
         active_s = time.monotonic()
         until_s = active_s + MAX_SETTLING_S
         tables = set[str]()
+        step_count = 0
         while True:
             # The job itself may be queued only after the reply.
             tables |= {fact.table for fact in work(changes)}
@@ -283,10 +286,13 @@ class Recorder:
             # A job may read for a while before it writes, and the next job may need another poll.
             now_s = time.monotonic()
             has_changed = work(changes) != work(previous_changes)
+            if has_changed:
+                step_count += 1
             if has_changed or traffic.background.has_work(traffic.messages[first_message:]):
                 active_s = now_s
             is_polled = traffic.background.pollers.have_looked(tables, replied_s)
-            is_at_work = now_s <= active_s + (_JOB_QUIET_S if is_polled else 0)
+            job_quiet_s = _LONG_JOB_QUIET_S if step_count > 1 else _JOB_QUIET_S
+            is_at_work = now_s <= active_s + (job_quiet_s if is_polled else 0)
             if not is_due and (not is_at_work or now_s > until_s):
                 return changes
             time.sleep(_POLL_S)

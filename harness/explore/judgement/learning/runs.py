@@ -77,12 +77,13 @@ def _wait_for_work(
         if seen.polling and seen.polling.is_due:
             return math.inf
         waits = usual_waits.during(seen)
-        if not quiet_s and habits.pace.job_rows.are_under_way(habits.work(seen.state)):
-            return max(WORKER_QUIET_S, waits.quiet_s)
-        if quiet_s or not is_first:
+        has_open_job = habits.pace.job_rows.are_under_way(habits.work(seen.state))
+        if quiet_s or not (is_first or has_open_job):
             return waits.quiet_s
-        may_be_polled = waits.has_workers and not waits.all_sleep(seen)
-        return max(WORKER_QUIET_S if may_be_polled else FIRST_QUIET_S, waits.quiet_s)
+        # A service whose poll has found work is a worker too, and its job may pause.
+        has_job = has_open_job or (seen.polling and seen.polling.found_work)
+        may_go_on = has_job or (waits.has_workers and not waits.all_sleep(seen))
+        return max(WORKER_QUIET_S if may_go_on else FIRST_QUIET_S, waits.quiet_s)
 
     wait = habits.wait(case, stay_s, max(1.0, until_s - habits.now_s))
     awaits_polls = not quiet_s and (is_first or action.name in habits.pace.queuing)

@@ -24,7 +24,7 @@ class JobRows:
 
     def __init__(self) -> None:
         self._columns: dict[str, set[str]] = defaultdict(set)
-        # A stage can be in both sets. It then proves nothing.
+        # A stage can be in both sets. A job in it may then still be under way.
         self._final: set[_Stage] = set()
         self._passing: set[_Stage] = set()
 
@@ -47,9 +47,9 @@ class JobRows:
         return bool(stages) and stages <= self._final - self._passing
 
     def are_under_way(self, work: View) -> bool:
-        """Tell whether the work has a job in a stage that earlier jobs have left, and in which none has ended."""
+        """Tell whether the work has a job in a stage that earlier jobs have left."""
         stages = {self._stage_of(row) for row in _new_rows(work) if row.table in self._columns}
-        return not stages.isdisjoint(self._passing - self._final)
+        return not stages.isdisjoint(self._passing)
 
     def _stage_of(self, row: Fact) -> _Stage:
         columns = self._columns.get(row.table, ())
