@@ -172,6 +172,7 @@ class RunFacts(TypedDict, total=False):
     sql_variations: str  # only with the SQL client
     rehearsing: str
     shared_data: list[str]
+    began_first_reads: bool  # whether the check for leftovers began. The history lacks most of its reads
     leftovers: str  # the workload that found data before the run's first write
     outside_files: dict[str, list[str]]  # what each node held open for writing outside its directory
     local: list[str]  # the operations that a client answers by itself

@@ -24,12 +24,15 @@ from crosswind.workloads.workload import Value, Workload
 # runs pays for these attempts.
 ATTEMPTS = 4
 PAUSE_S = 0.25
+# Workloads count their values up from 1, and no run gets this far.
+WRITTEN_VALUES = range(1, 10**9)
 
 
 async def expect_clean_start(load: Load, nodes: Sequence[str], new_caller: Callable[[], Caller]) -> None:
     """Raise LeftoversError if a node has data of the load's workload. Call this before any client has written."""
     if not load.workload.first_reads():
         return
+    load.facts["began_first_reads"] = True
     for _ in range(ATTEMPTS):
         if load.workload.reads_consume:
             answers = [await _read_recorded(load.workload, new_caller())]
@@ -76,8 +79,10 @@ async def _find_leftovers(
         except Exception:
             # A client may rely on a first write to create its data. If it has a bug, the rehearsal shows that.
             return None
-        # Workloads write only positive numbers. No earlier run explains another value, so the checkers judge that.
-        leftovers = [found for found in workload.values_in(answer) if type(found) is int and found > 0]
+        # No earlier run explains a value that workloads never write, so the checkers judge that.
+        leftovers = [
+            found for found in workload.values_in(answer) if type(found) is int and found in WRITTEN_VALUES
+        ]
         if leftovers:
             return leftovers
     return []

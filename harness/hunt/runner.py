@@ -151,8 +151,9 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
     culprits = metadata.get("shared_data") or [metadata.get("rehearsing", "")]
     outcome.culprits = tuple(workload for workload in culprits if workload in attempt.mix.workloads)
     outcome.warnings = _client_warnings(run)
-    if "leftovers" in metadata:  # The nodes have served, although the history may be empty.
+    if metadata.get("began_first_reads"):  # Clients have sent requests, although the history may be empty.
         outcome.reached = "rehearsal"
+    if "leftovers" in metadata:
         outcome.culprits = (metadata["leftovers"],)
     if "load" in metadata.get("phases", ()):
         outcome.reached = "load"

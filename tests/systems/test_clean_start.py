@@ -59,7 +59,7 @@ def test_fresh_keys_on_a_used_cluster_are_a_clean_start():
         check("register", first_key=100, read=read)
 
 
-@pytest.mark.parametrize("invented", [0, -1, "garbage"])
+@pytest.mark.parametrize("invented", [0, -1, 10**9, "garbage"])
 def test_a_value_that_no_run_writes_is_left_to_the_checkers(invented):
     assert check("register", read=lambda *_: invented) == []
 

@@ -59,6 +59,7 @@ def answer_of(name, more=""):
         ("Aborts", "no", "rehearsal", False),
         ("DiesAtStart", "no", "start", False),
         ("GivesUp", "dropped", "rehearsal", True),
+        ("HasLeftovers", "dropped", "rehearsal", True),
         ("Garbles", "dropped", "load", True),
         ("GarblesAtOnce", "dropped", "rehearsal", True),
         ("NeverAnswers", "dropped", "rehearsal", True),

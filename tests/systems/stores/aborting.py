@@ -76,3 +76,9 @@ class Invents(Setsid):
     class Client(Setsid.Client):
         def members(self):
             return [*super().members(), 10**9]
+
+
+class HasLeftovers(Setsid):
+    class Client(Setsid.Client):
+        def members(self):
+            return [*super().members(), 7]
