@@ -159,9 +159,10 @@ def _remark_lines(result: Judgement, width: int, *, has_room: bool) -> list[str]
         watch_notes = [note for note in notes if "late_watch_s" in note]
         notes = [note for note in notes if note not in watch_notes]
         lines += _first_few("Not covered", gaps) + _first_few("Note", watch_notes)
-        lines += [f"Not tried: {sentence}" for sentence in result.untried]
     else:
         lines += _one_line("Not covered", gaps, width)
+    if not result.new_findings:
+        lines += [f"Not tried: {sentence}" for sentence in result.untried]
     lines += _one_line("Notes", notes, width)
     return lines + _one_line("Masked, since they vary", result.masks, width, separator=", ")
 

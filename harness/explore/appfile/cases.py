@@ -90,7 +90,9 @@ class Chooser:
             # If no case has this name, it may be a name of an earlier release, or a pair in the other order.
             matches = named(cases, [name]) or named(cases, _spellings(name, cases))
             if not matches:
-                names = ", ".join(dict.fromkeys(case.name for case in cases if len(case.actions) == 1))
+                names = ", ".join(
+                    dict.fromkeys(case.name or repr(case.title) for case in cases if len(case.actions) < 2)
+                )
                 raise PlanError(f"{name}: no such request was recorded; there are: {names or 'none'}")
             selected_cases |= {case.title: replace(case, is_named=case.is_likely) for case in matches}
         return list(selected_cases.values())

@@ -329,6 +329,10 @@ def _table(path: Path) -> dict[str, Any]:
 
 def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     """Check the parsed content of the app.toml at `path`, and build an AppFile from it. Raises PlanError."""
+    if "instances" in table:
+        raise PlanError(
+            "instances: this is a key of a service; move it into [roles.NAME], or use --instances 2"
+        )
     _check("", table, KEYS)
     compose = _composed(path, table)
     if not (compose or table.get("roles")):

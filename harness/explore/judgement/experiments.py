@@ -290,7 +290,7 @@ class TakeTurns:
     within_s:    the longest period of a timer. silence_s: after how long a silent timer has ended its run
     preparation: an action whose work belongs to the start
     pause_after: after how many of its steps the first actor waits for the second
-    must_work:   whether the run counts only if it changes the stores
+    must_work:   whether the run counts only if it changes the stores. status: the one that its request must get
     """
 
     start: Snapshot
@@ -301,6 +301,7 @@ class TakeTurns:
     preparation: Action | None = None
     pause_after: int | None = None
     must_work: bool = False
+    status: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

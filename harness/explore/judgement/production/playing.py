@@ -182,5 +182,7 @@ class _Player:
         self._result.replies += zip(names, seen.replies, strict=False)
         if seen.turns.problem:
             self._result.failures[None] = seen.turns.problem
-        elif move.must_work and not any(seen.state):
+        elif move.status is not None and seen.reply.status != move.status:
+            self._result.failures[None] = f"{names[0]} {answered(seen.reply)} in place of {move.status}"
+        elif move.must_work and not seen.state:
             self._result.failures[None] = "the timer no longer changes the stores"

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from crosswind.harness.explore.judgement.actions import Action
+from crosswind.harness.explore.judgement.actions import Action, Credentials
 from crosswind.harness.explore.judgement.experiments import FindTimers, Reset, TakeTurns, Tick
 from crosswind.harness.explore.judgement.model.habits import Habits
 from crosswind.harness.explore.judgement.model.lessons import Steps
@@ -40,6 +40,7 @@ class _Start:
     number: int
     snapshot: Snapshot
     request: Action | None = None
+    credentials: Credentials | None = None
 
 
 def timer_races(
@@ -146,6 +147,7 @@ class _Timer:
         *,
         is_survey: bool = False,
         must_work: bool = False,
+        status: str | None = None,
     ) -> Script:
         turns = replace(
             self._base,
@@ -154,11 +156,13 @@ class _Timer:
             actors=tuple(actors),
             pause_after=pause_after,
             must_work=must_work,
+            status=status,
         )
         if not is_survey:
             turns = replace(turns, silence_s=1.5 * self._pause_s + _SILENCE_S)
-        # Until the timers are held, the stores have a state in which a timer finds nothing to remember.
-        return Script(None, (turns,), self._restarts)
+        # Until it is held, a timer must find no work that it could remember. A login, however, needs its user.
+        first_state = start.snapshot if start.credentials and not self._restarts else None
+        return Script(first_state, (turns,), self._restarts, start.credentials)
 
     def races(self, *, has_second: bool) -> Iterator[Variation]:
         """Yield the first variation of each race.
@@ -213,10 +217,12 @@ class _Timer:
 
     def _with_request(self, start: _Start, event: Event, request: Action, number: int) -> Iterator[Variation]:
         tick = self._ticks[0]
+        start = replace(start, credentials=event.credentials)
         script = partial(self._script, start)
+        is_as_recorded = start.snapshot is event.before and not start.request
         references = (
+            Reference(script([request, tick, tick], status=event.status if is_as_recorded else None)),
             Reference(script([tick, request, tick])),
-            Reference(script([request, tick, tick])),
             Reference(script([request, tick]), gives_way=True),
             Reference(script([tick, tick]), gives_way=True),
         )
