@@ -91,6 +91,7 @@ nav:
       - docs/application/first-run.md
       - docs/application/triage.md
       - docs/application/baselines.md
+      - docs/application/production.md
       - docs/application/ci.md
       - docs/application/applications.md
       - docs/application/races.md
