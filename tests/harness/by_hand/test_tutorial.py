@@ -1,11 +1,15 @@
 """The commands of docs/orchestrator/cluster.md do what the page says, on the cluster of `make sim-up`."""
 
+import asyncio
 import re
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
+import crosswind
 from compose.engine import IN_PROJECT, docker
+from crosswind._polling import until
 from tests.test_manual import run
 
 pytestmark = [pytest.mark.long, pytest.mark.docker(images=False)]
@@ -20,6 +24,15 @@ SHOWN = re.compile(
     r"|^raft_\w+|PASS|1 passed|removed all",
     re.MULTILINE,
 )
+SLOW_WORD_COUNT = """
+import time
+def map(file, line):
+    if "slow" in line:
+        time.sleep(20)
+    return [(word, 1) for word in line.split()]
+def reduce(word, counts):
+    return sum(counts)
+"""
 
 
 @pytest.fixture
@@ -49,3 +62,31 @@ def test_every_command_of_the_tutorial(tmp_path, monkeypatch):
     stopped_leader = outputs["docker stop $(crosswind cluster leader)"]
     assert outputs["crosswind cluster leader"] != stopped_leader
     assert "report.html" in outputs["crosswind report"]
+
+
+@pytest.mark.usefixtures("no_cluster")
+def test_a_word_count_in_containers_outlives_its_leader_and_a_worker(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    books = tmp_path / "books"
+    books.mkdir()
+    texts = ["one two\r\nslow two\r\n", "one\nlast", ""]
+    for number, text in enumerate(texts):
+        (books / f"{number}.txt").write_bytes(text.encode())
+    (tmp_path / "count.py").write_text(SLOW_WORD_COUNT)
+    assert run("make sim-up", ROOT)[0] == 0
+
+    with crosswind.ClusterClient(timeout_s=60) as client:
+        job = client.jobs.submit(tmp_path / "count.py", books)
+
+        def workers_of_the_slow_map():
+            progress = client.jobs.get(job.id)
+            if not progress.phases[0].finished_tasks:
+                return []
+            return [attempt.worker for attempt in progress.attempts if attempt.state == "running"]
+
+        worker, *_ = asyncio.run(until(workers_of_the_slow_map, 120, 0.1, what="half of the maps"))
+        docker("kill", worker, client.wait_for_leader())
+        job = client.jobs.wait(job.id, timeout_s=240)
+
+        assert dict(client.jobs.output(job.id)) == Counter(" ".join(texts).split())
+        assert worker in [attempt.worker for attempt in job.attempts if attempt.state != "finished"]
