@@ -13,6 +13,7 @@ import pytest
 from crosswind.checkers import CHECKERS
 from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Validity, Verdict
+from crosswind.clusters.machine.loop import VirtualLoop
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.planning.plan import Plan
@@ -47,7 +48,7 @@ class Store:
 
     async def answer(self, request: ObjectRequest) -> ObjectAnswer:
         for _ in range(self.rng.randrange(8)):
-            await asyncio.sleep(0)
+            await asyncio.sleep(0.001)
         if isinstance(request, GetObject):
             answer = self.get(request.key)
         elif self.matches(request):
@@ -57,7 +58,7 @@ class Store:
         if self.rng.random() < 0.02:
             raise Unresolved("timed out", "w")
         for _ in range(self.rng.randrange(8)):
-            await asyncio.sleep(0)
+            await asyncio.sleep(0.001)
         return answer
 
 
@@ -138,7 +139,8 @@ def judged(store: Store, operations: int = 1500) -> Verdict:
         wanted, answered = await load.final_reads(10)
         assert wanted == answered
 
-    asyncio.run(run())
+    # On a virtual clock, the history does not depend on how busy the machine is.
+    VirtualLoop().run_until_complete(run())
     (checker,) = WORKLOADS["storage"].checkers
     return CHECKERS[checker](History(ops=recorder.ops))
 
