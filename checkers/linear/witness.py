@@ -109,18 +109,25 @@ def _explain(
     """Run all passes of the check, like kernels.explain but one batch at a time, and return a status.
 
     The first pass reads the batches from `batches`. Each later pass calls `parts` to get them again.
+    A pass that finds a contradiction writes the operations concerned into `culprits`.
     """
     from crosswind.checkers.linear import witness_kernels as kernels
 
     appends = kernels.no_appends(keys, elements)
     # YES is 0, so each `status or ...` runs its kernel only if nothing has failed yet.
     status = kernels.YES
+
+    # Pass 1: collect the appends.
     for calls in batches:
         status = status or kernels.enter(calls, appends, culprits)
+
+    # Pass 2: find the longest read of each list, and derive the order of its appends.
     lists = kernels.empty_lists(appends)
     for calls in parts():
         status = status or kernels.show(calls, lists, culprits)
     status = status or kernels.settle(appends, lists, culprits)
+
+    # Pass 3: compare each read with that order. Then check that the order agrees with real time.
     for calls in parts():
         status = status or kernels.compare(calls, appends, lists, culprits)
     return int(status or kernels.in_order(appends, lists, culprits))

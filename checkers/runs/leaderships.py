@@ -121,9 +121,9 @@ def _takes_over(
         # This may be a deposed leader that has just been resumed, so its claim needs the strongest evidence.
         return all(unopposed) and not any(denied)
 
-    # The result combines the three cases in the module's docstring, in their order. If no further poll follows,
-    # `unopposed[1:]` is empty, and `unopposed[-1]` then requires the current poll to be unopposed.
-    outlasts_leaders = unopposed[-1] and all(unopposed[1:]) and not any(denied)
+    # The result combines the three cases in the module's docstring, in their order.
+    has_later_polls = len(polls) > 1
+    outlasts_leaders = has_later_polls and all(unopposed[1:]) and not any(denied)
     is_fresh_claim = not is_recent and not any(denied[:2])  # in this poll and in the next
     return all(unopposed) or outlasts_leaders or is_fresh_claim
 

@@ -372,8 +372,8 @@ class Flow:
         self._ended = True
         self._stop_reading()
 
-        # There is no receiver until the server has accepted. An orderly close waits for that in the queue. Any other
-        # end, and any end while a cut prevents the connection, takes effect at once.
+        # There is no receiver until the server has accepted. Until then, a FIN is queued, and any other kind of
+        # close takes effect at once. If a cut prevents the connection, every close becomes a reset.
         is_connecting = self._sink is None
         if is_connecting and self.kept_out:
             self._on_end(End.RESET)

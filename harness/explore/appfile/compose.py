@@ -75,9 +75,10 @@ def with_roles(file: AppFile, *, is_dry: bool = False) -> AppFile:
         # A further port may speak another protocol, so it is recorded only if the user says so.
         first_port, *ports = [*(running[name].ports or ()), *running[name].published] or [0]
         for port in sorted(set(ports) - {first_port} - NOT_HTTP - set(further_ports[name])):
-            entry = list(dict.fromkeys([next(iter(entries)), *file.entries, endpoint(name, str(port))]))
+            main_entry = next(iter(entries))
+            suggested = list(dict.fromkeys([main_entry, *file.entries, endpoint(name, str(port))]))
             print(
-                f"  port {port} of {name} is not recorded; if it speaks HTTP, set entry = {json.dumps(entry)}"
+                f"  port {port} of {name} is not recorded; if it speaks HTTP, set entry = {json.dumps(suggested)}"
             )
 
     kept_ports: set[int] = set()

@@ -125,14 +125,15 @@ class _Hooks:
         self._prepared: App | None = None
 
     def prepare(self, app: App) -> None:
-        """Make a cluster take a stack at each request, and restart with a hook the calling roles that need one."""
+        """Make the cluster record a call stack at each request. Restart the roles that must load a hook for that."""
         cluster = app._session.cluster
         do = app._session.loop.do
         assert isinstance(cluster, SystemCluster)
         assert cluster.traps
         # A supervisor in a container may be on another machine than the test, so it gets no stacks of the test.
-        of_test = self._of_test and not isinstance(cluster, StackCluster)
-        if of_test:
+        runs_in_containers = isinstance(cluster, StackCluster)
+        records_test_stacks = self._of_test and not runs_in_containers
+        if records_test_stacks:
             sitecustomize.listen()
         # A time limit may have cut a fault short. Finish what it has left undone, so that the cluster works again.
         while app._session.interrupted:
@@ -140,14 +141,14 @@ class _Hooks:
             do(finish_interrupted_work())
         app.settle()
 
-        unhooked_nodes = do(cluster.traps.take_stacks(of_test=of_test))
+        unhooked_nodes = do(cluster.traps.take_stacks(of_test=records_test_stacks))
         nodes = [node for node in unhooked_nodes if app.roles.get(node) in self._roles]
         if nodes and app is not self._prepared:
             self._prepared = app
             with app.killed(*nodes):
                 for node in nodes:
                     do(cluster.preload(node, Path(sitecustomize.__file__).resolve().parent, _variables))
-            do(cluster.traps.take_stacks(of_test=of_test))
+            do(cluster.traps.take_stacks(of_test=records_test_stacks))
 
 
 def _variables(env: Mapping[str, str], hooks: str) -> dict[str, str]:

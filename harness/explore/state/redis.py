@@ -326,7 +326,8 @@ class RedisKeys:
 
         remaining_s = new.life_s
         if remaining_s < math.inf:
-            # An equal key that was seen earlier has the original time to live, which a reset should restore.
+            # Keys compare equal whatever their time to live. So go on with the first equal key that was seen: its
+            # `life_s` is the original time to live, which a reset should restore.
             new = self._first_seen.setdefault(new, new)
             # A reset renews the key once less than _RENEW_S is left, but not before a tenth of its life is over.
             margin_s = min(_RENEW_S, 0.9 * new.life_s)

@@ -186,10 +186,10 @@ class Ledger:
         last_moved = self.last_moved
         is_one_way_of_function = source == CLIENT and report["one_way"] and last_moved in self.started
         if is_one_way_of_function and not self.stalled_actors:
-            # A function does not wait for a one-way request, so it may have ended since.
+            # A function of the test does not wait for a one-way request, and may return before that arrives.
             return last_moved
         if last_moved == self.timer_actor == self.actor_of_node.get(source):
-            # The order has just waited for this node's timer, so the request is that of the timer.
+            # The last step was a wait for this node's timer, so the timer has sent this request.
             return self.timer_actor
 
         callers = self._possible_callers(source)

@@ -58,14 +58,14 @@ class ReplicatedRegistry(Registry):
         self._interval_s = offline_after_s / MISSED_HEARTBEATS
         # If more time than this lies between two updates of the silences, the leader is taken to have been paused.
         self._stalled_s = replica.node.config.election_max_ns / 1e9
-        # The term in which this node measures silences as the leader, and each worker's silence at time _counted_s.
+        # The term in which this node measures silences as the leader, and each worker's silence at time _counted_at_s.
         self._tenure: int | None = None
         self._silent_s: dict[str, float] = {}
-        self._counted_s = now_s()
-        self._next_report_s = self._counted_s
+        self._counted_at_s = now_s()
+        self._next_report_s = self._counted_at_s
         # The last report that this node has applied, and the time at which it did so.
         self._applied = replica.machine.silent_ms
-        self._applied_s = now_s()
+        self._applied_at_s = now_s()
         # The silences in the last report that this node has proposed.
         self._proposed_s: dict[str, float] = {}
         replica.reporter = self
@@ -104,7 +104,7 @@ class ReplicatedRegistry(Registry):
             # The heartbeats were timed with the monotonic clock. Adding this offset converts them to Unix time.
             offset_s = self._wall_s() - self._now_s()
             command["seen_ms"] = {
-                name: round((heard_s + offset_s) * 1000) for name, heard_s in self._heard_s.items()
+                name: round((heard_at_s + offset_s) * 1000) for name, heard_at_s in self._heard_s.items()
             }
         return json.dumps(command, separators=(",", ":")).encode()
 
@@ -125,7 +125,7 @@ class ReplicatedRegistry(Registry):
         """Note the time at which a new report was applied."""
         if self._replica.machine.silent_ms is not self._applied:
             self._applied = self._replica.machine.silent_ms
-            self._applied_s = self._now_s()
+            self._applied_at_s = self._now_s()
 
     def _update_silences(self) -> None:
         """Update the time since each worker's last heartbeat."""
@@ -139,13 +139,13 @@ class ReplicatedRegistry(Registry):
         starts_from_report = tenure is None or tenure != self._tenure
         if starts_from_report:
             self._tenure = tenure
-            self._counted_s = self._applied_s
+            self._counted_at_s = self._applied_at_s
             self._proposed_s = {}
             self._silent_s = {name: silent_ms / 1000 for name, silent_ms in self._applied.items()}
 
         # Time in which no leader could receive heartbeats must not make a worker count as offline. So after such a
         # time, the silence stays one heartbeat interval below the limit, which gives the worker a chance to report.
-        elapsed_s = now_s - self._counted_s
+        elapsed_s = now_s - self._counted_at_s
         was_listening = not starts_from_report and elapsed_s <= self._stalled_s
         max_silent_s = self.offline_after_s
         if not was_listening:
@@ -154,12 +154,12 @@ class ReplicatedRegistry(Registry):
         new_silent_s = {}
         for name in self._replica.machine.workers:
             old_silent_s = self._silent_s.get(name, 0.0)
-            heard_s = self._heard_s.get(name)
-            if heard_s is not None and (starts_from_report or heard_s >= self._counted_s):
+            heard_at_s = self._heard_s.get(name)
+            if heard_at_s is not None and (starts_from_report or heard_at_s >= self._counted_at_s):
                 # `old_silent_s` does not reflect this heartbeat yet, so measure from the heartbeat.
-                new_silent_s[name] = min(now_s - heard_s, max_silent_s)
+                new_silent_s[name] = min(now_s - heard_at_s, max_silent_s)
             else:
                 # Without a new heartbeat the silence grows up to the limit, and it never shrinks.
                 new_silent_s[name] = max(old_silent_s, min(old_silent_s + elapsed_s, max_silent_s))
         self._silent_s = new_silent_s
-        self._counted_s = now_s
+        self._counted_at_s = now_s
