@@ -143,6 +143,20 @@ MOVED = {
         for old in names.split()
     },
     "harness.explore.disk.search:Search": "harness.explore.disk.search:CrashStates",
+    **{
+        f"harness.hunt.choice:{name}": f"harness.hunt.planner.{module}:{name}"
+        for module, names in {
+            "costs": """CALM_S SHORTEST_S USUAL_S LOAD_PER_OVERHEAD TURN_S SLOW SLOW_NEEDS LIGHT OUTAGE_NEEDS
+                LARGEST_SHARE""",
+            "tally": "CRASH_POINT ASKED_TRIES MOST_KINDS MOST_WORKLOADS",
+            "weights": "T WORKLOADS USUAL OWN ONE_NODE FAILED_POINT FAILED_FAULT FAILED_WORKLOAD JITTER",
+            "workloads": "SUITED CLIENTS",
+            "shapes": "SHAPE_SHARE MANY_KEYS_EVERY KEYS VALUE_BYTES QUIET_S",
+            "broad": "OUTAGE_SHARE",
+            "deep": "ONE_NODE_AT_POINTS KIN CONTENTION CRASH_POINTS_S STRETCH",
+        }.items()
+        for name in names.split()
+    },
     "harness.hunt.capacity:CGROUP": "clusters.machine.usage:CGROUP",
     "harness.hunt.job:Answer": "harness.hunt.job:JobResult",
     "harness.plugin.live:CLEAR": "harness.status_line:CLEAR",

@@ -33,8 +33,9 @@ NARROW = ("--nemesis=kill", "--workload=set", "--nodes=1", "--seed=1", "--jobs=1
 COMMAND = """
 import sys
 from crosswind.harness import cli
-from crosswind.harness.hunt import choice
-choice.USUAL_S, choice.QUIET_S = 3.0, 0.1
+from crosswind.harness.hunt.planner import costs, deep, shapes
+costs.USUAL_S = deep.USUAL_S = shapes.USUAL_S = 3.0
+shapes.QUIET_S = 0.1
 sys.exit(cli.main(["hunt", *sys.argv[1:]]))
 """
 

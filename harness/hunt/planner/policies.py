@@ -1,0 +1,156 @@
+"""The ordered table of policies that decides which type of run comes next. The first policy that gives a run wins."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from random import Random
+from typing import NamedTuple
+
+from crosswind.harness.hunt.planner.broad import broad_mix, is_last_call
+from crosswind.harness.hunt.planner.deep import (
+    deep_mix,
+)
+from crosswind.harness.hunt.planner.opening import restart_mix
+from crosswind.harness.hunt.planner.pairs import pairs_mix
+from crosswind.harness.hunt.planner.shapes import (
+    keys_are_due,
+)
+from crosswind.harness.hunt.planner.tally import (
+    Candidate,
+    Tally,
+    type_of,
+)
+from crosswind.harness.hunt.space import ALL_PAIRS, CALM
+from crosswind.reports.hunt.journal import (
+    Mix,
+)
+from crosswind.reports.hunt.names import NO_FAULT
+
+# The shares of the runs, once each fault has had a turn.
+SHARES = {"pairs": 4, "deep": 2, "broad": 1}
+
+Builder = Callable[[Tally, Random, Sequence[Candidate], float], Mix | None]
+_BUILDERS: dict[str, Builder] = {"broad": broad_mix, "pairs": pairs_mix, "deep": deep_mix}
+
+
+@dataclass(frozen=True)
+class Situation:
+    """What a policy looks at. candidates: the faults that fit into `max_s`"""
+
+    tally: Tally
+    candidates: Sequence[Candidate]
+    max_s: float
+
+    @cached_property
+    def due_faults(self) -> list[str]:
+        return [fault for fault, _ in self.tally.mixable(self.candidates) if self.tally.is_due(fault)]
+
+    @property
+    def is_named_fault_due(self) -> bool:
+        return any(map(self.tally.space.is_asked, self.due_faults))
+
+
+class Policy(NamedTuple):
+    """If `applies` is true, the first of `builders` that can plan a run does so.
+
+    varies_load: whether the run may get a shape, such as a hot key
+    """
+
+    applies: Callable[[Situation], bool]
+    builders: tuple[Builder, ...]
+    varies_load: bool = True
+
+
+def _always(now: Situation) -> bool:
+    return True
+
+
+def _named_fault_needs_own_run(now: Situation) -> bool:
+    return bool(now.tally.requested_due_alone(now.candidates))
+
+
+def _named_pair_is_due(now: Situation) -> bool:
+    return now.tally.pair_chooser.has_asked_due and not now.is_named_fault_due
+
+
+def _is_first_run_on_shards(now: Situation) -> bool:
+    """Tell whether it is time for the pair run that kills shards during commits."""
+    tally = now.tally
+    has_begun = tally.runs_begun("pairs") or any(_run_counts(tally).values())
+    return tally.space.is_sharded and not has_begun and not now.is_named_fault_due
+
+
+def _only_many_keys_are_due(now: Situation) -> bool:
+    return not now.due_faults and keys_are_due(now.tally, now.max_s)
+
+
+def _all_faults_are_tried(now: Situation) -> bool:
+    return not now.due_faults
+
+
+def _untried_faults_need_the_rest(now: Situation) -> bool:
+    """Tell whether only broad runs can still try every fault in time. One pair run must then be enough."""
+    return is_last_call(now.tally, now.candidates, now.max_s) and _run_counts(now.tally)["pairs"] > 0
+
+
+def _deep_runs_are_behind(now: Situation) -> bool:
+    """Tell whether deep runs have had less than their share, and are less than a third of the active runs."""
+    run_counts = _run_counts(now.tally)
+    fair_deep_runs = sum(run_counts.values()) * SHARES["deep"] / sum(SHARES.values())
+    running = Counter(type_of(mix) for mix in now.tally.running_mixes if mix.nemeses != CALM)
+    return run_counts["deep"] < fair_deep_runs and 3 * running["deep"] < running.total()
+
+
+def _is_turn_of_pairs(now: Situation) -> bool:
+    """Tell whether a pair run comes next. While some faults are untried, pair runs and broad runs alternate."""
+    # A hunt cannot pass if a fault that the user named is never tried, so such a fault goes before pairs.
+    if not now.tally.has_calibrated or now.is_named_fault_due:
+        return False
+    run_counts = _run_counts(now.tally)
+    if any(now.tally.inconclusive_runs[fault] for fault in now.due_faults):
+        # The last run of an untried fault had no verdict. Such a fault may not join a pair until a smaller run has
+        # given it a verdict. Until then, the hunt makes at most one pair run.
+        return run_counts["pairs"] == 0
+    return run_counts["pairs"] < run_counts["broad"]
+
+
+def _mix_by_share(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
+    """Return a run of the type that is furthest behind its share."""
+    faults = {fault for fault, _ in candidates if fault != NO_FAULT and not tally.is_masking(fault)}
+    # A single fault has only the pair with itself, which must not fill the hunt.
+    shares = SHARES if len(faults) > 1 else SHARES | {"pairs": SHARES["broad"]}
+    run_counts = _run_counts(tally)
+    for run_type in sorted(shares, key=lambda run_type: run_counts[run_type] / shares[run_type]):
+        if mix := _BUILDERS[run_type](tally, rng, candidates, max_s):
+            return mix
+    return None
+
+
+def _run_counts(tally: Tally) -> dict[str, int]:
+    """Return {type of run: how many runs count against its share}."""
+    run_counts = {run_type: tally.runs_begun(run_type) for run_type in SHARES}
+    run_counts["pairs"] *= 1 + tally.inconclusive_runs[ALL_PAIRS]
+    if tally.space.is_sharded and run_counts["pairs"]:
+        # The first run on shards had only one pair, so it does not count.
+        run_counts["pairs"] -= 1
+    # Runs without faults are short, and a deep run that has found something earns another.
+    deep_runs = sum(runs for (fault, _), runs in tally.deep_runs.items() if fault != NO_FAULT)
+    run_counts["deep"] = deep_runs - tally.deep_finds
+    return run_counts
+
+
+POLICIES = (
+    Policy(_always, (restart_mix,), varies_load=False),
+    Policy(_named_fault_needs_own_run, (deep_mix,)),
+    Policy(_named_pair_is_due, (pairs_mix, broad_mix, deep_mix)),
+    Policy(_is_first_run_on_shards, (pairs_mix, broad_mix, deep_mix)),
+    Policy(_only_many_keys_are_due, (broad_mix,)),
+    Policy(_all_faults_are_tried, (_mix_by_share,)),
+    Policy(_untried_faults_need_the_rest, (broad_mix,)),
+    Policy(_deep_runs_are_behind, (deep_mix,)),
+    Policy(_is_turn_of_pairs, (pairs_mix,)),
+    Policy(_always, (broad_mix, deep_mix)),
+)

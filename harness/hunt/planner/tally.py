@@ -1,0 +1,276 @@
+"""The statistics of a hunt: what its runs have tried, and how they ended. The rest of the planner only reads them."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+
+from crosswind.harness.hunt.pair_choice import PairChooser
+from crosswind.harness.hunt.planner.costs import (
+    Costs,
+)
+from crosswind.harness.hunt.space import ALL_PAIRS, CALM, Space
+from crosswind.nemesis import does_of
+from crosswind.nemesis.process.clock import Clock
+from crosswind.reports.hunt.journal import (
+    Mix,
+    Outcome,
+)
+from crosswind.reports.hunt.names import NO_FAULT, Name, harms
+
+CRASH_POINT = "crash-point"
+# (fault, node count): a fault, and the size of the cluster on which a run may inject it.
+Candidate = tuple[str, int]
+# A workload, fault or load variation that is still untried goes first in up to this many runs.
+ASKED_TRIES = 3
+# The most kinds of fault, and the most workloads, in one run. Each run without a verdict halves that for its parts.
+MOST_KINDS = 12
+MOST_WORKLOADS = 3
+
+
+class Tally:
+    """Counts the runs of a hunt as they begin and end."""
+
+    def __init__(self, space: Space) -> None:
+        self.space = space
+        self.costs = Costs(space)
+        self.running_mixes: list[Mix] = []
+        self.pair_chooser = PairChooser(space)
+
+        # The runs that have begun. The keys are (fault, node count) and (type of run, node count).
+        self.deep_runs = Counter[Candidate]()
+        self.runs_by_type = Counter[tuple[str, int]]()
+        # The runs of each workload, fault and load variation, and of each (workload, fault, node count).
+        self.uses = Counter[str]()
+        self.combination_runs = Counter[tuple[str, str, int]]()
+
+        # The number of deep runs with faults that found a violation.
+        self.deep_finds = 0
+        # The failures by (name, workload, node count).
+        self.failures = Counter[tuple[Name, str, int]]()
+        # The runs in which a family of faults had no effect.
+        self.runs_without_effect = Counter[str]()
+        # For each workload and fault, how many of its runs in a row had no verdict.
+        self.inconclusive_runs = Counter[str]()
+        # The workloads, faults and load variations that a run has really tested.
+        self.tried: set[str] = set()
+        self.effective_in_pairs: set[str] = set()
+        # The deep runs that have been given a second chance after an unknown verdict.
+        self._retried: set[Candidate] = set()
+
+        # Whether a broad run has ended, and has shown how long a fault's turn takes.
+        self.has_calibrated = False
+
+        # {fault: what the names of findings call this fault}
+        self.name_in_findings = {
+            fault: harms(plan.fault_words)[0] for (fault, _), plan in space.alone.items()
+        }
+        # The faults of the findings that the user has declared as known, with --known.
+        self.known_faults = {
+            fault for pattern in space.options.exclude for fault in Name.parse(pattern).faults
+        }
+        # {the name of a finding: the faults that most likely caused it}
+        self._blamed_faults: dict[Name, set[str]] = defaultdict(set)
+        # Faults that are known to fail would end broad runs early, and take the blame for other bugs.
+        self._masking_faults = set(self.known_faults)
+
+    def count(self, mix: Mix) -> None:
+        """Note that a run with this mix has begun."""
+        self.running_mixes.append(mix)
+        self.runs_by_type[type_of(mix), mix.nodes] += 1
+        if type_of(mix) == "deep":
+            self.deep_runs[mix.nemeses[0], mix.nodes] += 1
+        self.uses.update([*mix.workloads, *single_faults(mix), *mix.shapes])
+        self.combination_runs.update(
+            (workload, fault, mix.nodes) for workload in mix.workloads for fault in mix.nemeses
+        )
+        self.pair_chooser.count(mix)
+
+    def learn(self, outcome: Outcome) -> None:
+        """Update the weights of later choices from the outcome of a run.
+
+        Later runs avoid the cause of a failure, since it would mask other bugs. They also avoid faults without effect.
+        """
+        mix = outcome.attempt.mix
+        # The planner has drawn the run, unless the run repeats, shrinks or rechecks an earlier one.
+        is_drawn = (
+            mix in self.running_mixes and outcome.attempt.purpose == "search" and not outcome.attempt.rechecks
+        )
+        if is_drawn:
+            self.running_mixes.remove(mix)
+            self._learn_from_drawn(outcome)
+
+        if outcome.is_judged or outcome.failure:
+            self.tried.update(mix.workloads)
+            if mix.turns:
+                # A fault within a pair hits only one node, so it still has to be tried alone.
+                self.effective_in_pairs.update(outcome.faults_tried)
+            else:
+                self.tried.update(outcome.faults_tried)
+            if outcome.is_judged:
+                self.tried.update(mix.shapes)
+        if outcome.ending == "excluded" and len(single_faults(mix)) == 1:
+            # A known finding ended the run. Another run of this fault would only show that finding again.
+            self.tried.update(mix.nemeses)
+
+        for failure in outcome.failures:
+            key = failure.name, outcome.workload_of(failure), mix.nodes
+            # A run that was not drawn repeats or shrinks an earlier failure. It counts only failures that are new.
+            if is_drawn or not self.failures[key]:
+                self.failures[key] += 1
+            # `failure.blamed` is the number of the step that most likely caused the failure.
+            blamed_nemeses = (
+                step["nemesis"] for step in failure.schedule if step["number"] == failure.blamed
+            )
+            self._blamed_faults[failure.name].update(harms(blamed_nemeses))
+            self._clear_bystanders()
+
+    def _clear_bystanders(self) -> None:
+        """Forget each failure that also occurred with only some of its faults.
+
+        The remaining faults were not the cause, so later runs may choose them again.
+        """
+        names = {name for name, _, _ in self.failures}
+        for key in list(self.failures):
+            name, workload, _ = key
+            if any(len(other.faults) < len(name.faults) and other.covers(name, workload) for other in names):
+                del self.failures[key]
+                self._blamed_faults.pop(name, None)
+        self._masking_faults = self.known_faults.union(*self._blamed_faults.values())
+
+    def _learn_from_drawn(self, outcome: Outcome) -> None:
+        """Learn from a run that the planner has chosen, as opposed to one that repeats or shrinks a failure."""
+        mix = outcome.attempt.mix
+        run_type = type_of(mix)
+        self.pair_chooser.learn(outcome)
+        if run_type == "broad":
+            self.has_calibrated = True
+        if run_type == "deep" and outcome.ending == "no" and mix.nemeses != CALM:
+            self.deep_finds += 1
+        # A fault may have had no effect only because the machine stalled, or because of the other fault in its pair.
+        # So neither a stalled run nor a pair run counts against a fault.
+        if not outcome.stall_s and not mix.turns:
+            self._count_faults_without_effect(outcome)
+        self._count_inconclusive(outcome)
+        self.costs.learn(outcome)
+
+        # A deep run with an unknown verdict gets a second chance: the first such run does not count as a try.
+        candidate = mix.nemeses[0], mix.nodes
+        if run_type == "deep" and outcome.ending == "unknown" and candidate not in self._retried:
+            self._retried.add(candidate)
+            self.deep_runs[candidate] -= 1
+
+    def _count_faults_without_effect(self, outcome: Outcome) -> None:
+        """Count the run against each family of faults (see `family_of`) that had no proven effect in it."""
+        faults = outcome.unproven
+        # If a vacuous run names no unproven fault and had no effective injection, it counts against all its faults.
+        if not faults and outcome.ending == "vacuous" and not outcome.faults:
+            faults = outcome.attempt.mix.nemeses
+        families = set(map(family_of, faults))
+        if self.space.is_sharded:
+            # On shards, perhaps only one node reads the time, so a clock fault may simply have hit another node.
+            # The fault stays in use, because pairs of faults visit all nodes.
+            families.discard(Clock.name)
+        # Once any crash point has had an effect, a point that the system never reached does not count against the rest.
+        if any(family_of(name) == CRASH_POINT for name in (*self.tried, *outcome.faults_tried)):
+            families.discard(CRASH_POINT)
+        self.runs_without_effect.update(families)
+
+    def _count_inconclusive(self, outcome: Outcome) -> None:
+        """Count a run without a verdict against its workloads and faults. A verdict resets the counts."""
+        mix = outcome.attempt.mix
+        parts = (*mix.workloads, *(single_faults(mix) or [ALL_PAIRS]))
+        if outcome.ending in ("vacuous", "unknown") and not outcome.doubted:
+            self.inconclusive_runs.update(parts)
+        elif outcome.is_judged:
+            cleared_parts = parts if mix.turns else (*mix.workloads, *outcome.faults_tried)
+            for part in cleared_parts:
+                del self.inconclusive_runs[part]
+
+    def runs_begun(self, run_type: str) -> int:
+        return sum(runs for (other_type, _), runs in self.runs_by_type.items() if other_type == run_type)
+
+    def is_masking(self, fault: str) -> bool:
+        """Return whether a fault is blamed for a finding, so that it would hide other bugs in a shared run."""
+        return self.name_in_findings[fault] in self._masking_faults
+
+    @property
+    def has_untried_requested_fault(self) -> bool:
+        """Return whether a fault that the user named has not taken effect yet.
+
+        Such a fault has priority over slow variations of the load, such as many keys or a quiet time.
+        """
+        requested_faults = [
+            fault for fault in self.space.faults if fault != NO_FAULT and self.space.is_asked(fault)
+        ]
+        return any(
+            fault not in self.tried and self._misses(fault) < ASKED_TRIES for fault in requested_faults
+        )
+
+    def is_due(self, name: str) -> bool:
+        """Return whether a workload, fault or load variation still has to be tried.
+
+        It has to be tried if it is untried, is not in an active run, and has not been attempted in vain too often.
+        """
+        is_running = any(
+            name in (*mix.workloads, *single_faults(mix), *mix.shapes) for mix in self.running_mixes
+        )
+        return name not in self.tried and not is_running and self._misses(name) < ASKED_TRIES
+
+    def _misses(self, name: str) -> int:
+        """Count the runs that should have tried a workload, fault or load variation, but did not.
+
+        A run does not count if one of its other workloads or faults may have been the reason.
+        """
+        # Each run without a verdict halves the size of the next one. After this many, a fault runs alone.
+        max_halvings = MOST_KINDS.bit_length() - 1
+        tolerated_runs = min(self.inconclusive_runs[name], max_halvings)
+        return self.uses[name] - tolerated_runs + self.runs_without_effect[family_of(name)]
+
+    def requested_due(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates whose fault the user named and still has to be tried."""
+        return [
+            (fault, nodes)
+            for fault, nodes in candidates
+            if fault != NO_FAULT and self.space.is_asked(fault) and self.is_due(fault)
+        ]
+
+    def requested_due_alone(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates whose fault the user named, is untried, and needs a separate run now.
+
+        A run that mixes many faults would omit these faults, or inject them last.
+        """
+        requested = self.requested_due(candidates)
+        with_lasting_damage = [(fault, nodes) for fault, nodes in requested if does_of(fault).opt_in]
+        if with_lasting_damage:
+            return with_lasting_damage
+        # If some of the named faults may share a run, a broad run goes first, because it tries many of them at once.
+        # The faults that may not share a run, such as those with a known finding, get their own runs afterwards.
+        mixable_faults = {fault for fault, _ in self.mixable(candidates)}
+        if any(fault in mixable_faults for fault, _ in requested):
+            return []
+        return requested
+
+    def mixable(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates whose fault may share a run with other faults."""
+        usable = [
+            (fault, nodes) for fault, nodes in candidates if fault != NO_FAULT and not self.is_masking(fault)
+        ]
+        faults_per_node_count = Counter(nodes for _, nodes in usable)
+        return [(fault, nodes) for fault, nodes in usable if faults_per_node_count[nodes] > 1]
+
+
+def type_of(mix: Mix) -> str:
+    if mix.turns:
+        return "pairs"
+    return "broad" if mix.back_to_back and len(mix.nemeses) > 1 else "deep"
+
+
+def single_faults(mix: Mix) -> tuple[str, ...]:
+    """Return the faults that a run has outside of pairs."""
+    return () if mix.turns else mix.nemeses
+
+
+def family_of(fault: str) -> str:
+    """Return CRASH_POINT for every fault at crash points, and the fault itself for any other."""
+    return CRASH_POINT if does_of(fault).at_points else fault
