@@ -191,6 +191,7 @@ class RunFacts(TypedDict, total=False):
     recovered: bool
     settled: bool
     unsettled: str
+    read_early: bool  # The final reads began before `settled` had had its full time.
     workers_online: bool
     roll_call: RollCallFacts
     last_members: LastMembers

@@ -31,12 +31,14 @@ from crosswind.harness.injection.back_to_back import BackToBack
 from crosswind.harness.injection.background import Background
 from crosswind.harness.injection.injector import Injector
 from crosswind.harness.planning.plan import Plan, Planner
+from crosswind.harness.planning.time_budget import SLOW_START_S
 from crosswind.harness.protocols import Clients, Cluster
 from crosswind.harness.watch import Watch
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Step
+from crosswind.nemesis.network.partition import Partition, classic_targets
 from crosswind.nemesis.schedule import Schedule, draw, paced
 from crosswind.nemesis.targets import aimed_at
 from crosswind.nemesis.turns import DRAFT_S, Turns
@@ -193,6 +195,7 @@ class Trial:
 
         self._show = show
         self._stop_reason: str | None = None
+        self._ran_out_of_time = False
         self._progress = Progress(plan, began_ns=clock.now_ns(), now_ns=clock.now_ns, recorder=self.recorder)
         self.enter("start")
 
@@ -272,7 +275,14 @@ class Trial:
             if is_single_fault and does_of(fault).begins_with_leader and self._must_fail_over(fault, cluster):
                 leader_first = fault
                 break
-        return Turns(faults, self.plan.seed, draft, self.plan.pace, leader_first)
+
+        # A slow system has time for only a few partitions, so a hunt does not leave their shapes to chance.
+        first_targets: Sequence[str] = ()
+        if self.plan.budget and faults == [Partition.name]:
+            first_targets = classic_targets(
+                len(cluster.nodes), cluster.capabilities, has_leader=bool(leader_first)
+            )
+        return Turns(faults, self.plan.seed, draft, self.plan.pace, leader_first, first_targets=first_targets)
 
     def _must_fail_over(self, fault: str, cluster: Cluster) -> bool:
         """Return whether a fault's first injection must hit the leader. It must if several of its targets can lead.
@@ -309,6 +319,8 @@ class Trial:
         """
         try:
             await self._start(cluster)
+            self._change_plan_after_slow_start(cluster)
+
             async with self._watching(cluster) as watch, asyncio.TaskGroup() as group:
                 # If this task raises, the task group cancels the phases.
                 failure_monitor = group.create_task(self._raise_on_failure(cluster))
@@ -338,6 +350,17 @@ class Trial:
         finally:
             if reporter is not None:
                 reporter.cancel()
+
+    def _change_plan_after_slow_start(self, cluster: Cluster) -> None:
+        """Follow the plan's alternative, which makes more use of the cluster, if the start was slow."""
+        plan = self.plan
+        start_s = (self.clock.now_ns() - self.facts["phases"]["start"]) / 1e9
+        if plan.after_slow_start and start_s >= SLOW_START_S:
+            self.plan = plan.after_slow_start
+            self._progress.plan = self.plan
+            self._faults = self.plan.faults()
+            self._aimed_faults = self.plan.aimed_faults
+            self.prepare(cluster)
 
     def _create_loads(self, cluster: Cluster) -> Load:
         """Create a load for each workload. Return the first, which also runs the others."""
@@ -400,7 +423,8 @@ class Trial:
             self.facts["rate"] = load.meter.facts()
         # After an early stop, the last faults were healed just above, outside the schedule. Nobody has called
         # `after_step` for them yet, which does what an operator does when a fault has ended.
-        if "stopped_early" in self.facts and not injector.stuck:
+        was_cut_short = "stopped_early" in self.facts or self._ran_out_of_time
+        if was_cut_short and not injector.stuck:
             await phases.after_step()
         self.facts["still_harmed"] = list(await cluster.still_harmed())
 
@@ -464,12 +488,20 @@ class Trial:
 
     @contextlib.asynccontextmanager
     async def _until_stopped(self, fault_task: asyncio.Task[None]) -> AsyncIterator[None]:
-        """Abort the `with` block and cancel the faults once `stop` is called. Let a running inject or heal finish."""
+        """Abort the `with` block and cancel the faults once `stop` is called, or the plan's budget allows no more.
+
+        Let a running inject or heal finish.
+        """
+        budget = self.plan.budget
+        latest_end_s = now_s() + budget.max_load_s(time.monotonic()) if budget else math.inf
 
         async def abort_when_stopped() -> None:
-            while self._stop_reason is None or self.recorder.acting:
+            while (self._stop_reason is None and now_s() < latest_end_s) or self.recorder.acting:
                 await asyncio.sleep(STOP_CHECK_S)
-            self.facts["stopped_early"] = self._stop_reason
+            if self._stop_reason is None:
+                self._ran_out_of_time = True
+            else:
+                self.facts["stopped_early"] = self._stop_reason
             timeout.reschedule(0)
             fault_task.cancel()
 

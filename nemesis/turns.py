@@ -50,9 +50,20 @@ class Turns:
     words:     the names of the fault kinds and of the pairs, in the order of the first round
     pace:      the factor by which durations are stretched, as in the run's plan
     fail_over: the kind whose first fault must hit the leader; "" for none
+    first_targets: the targets of the first faults, in place of the drawn ones. Only for a single kind of fault
     """
 
-    def __init__(self, words: Sequence[str], seed: int, draw: Draw, pace: float, fail_over: str = "") -> None:
+    def __init__(
+        self,
+        words: Sequence[str],
+        seed: int,
+        draw: Draw,
+        pace: float,
+        fail_over: str = "",
+        *,
+        first_targets: Sequence[str] = (),
+    ) -> None:
+        self._first_targets = list(first_targets)
         self.words = tuple(words)
         self._longest_s = LONGEST_S * pace
         self._rng = Random(f"{seed}/turns")
@@ -77,6 +88,8 @@ class Turns:
     def next(self, word: str, *, long: bool) -> Turn:
         """Return the next fault of the kind named `word`. If `long` is true, it lasts for its full planned time."""
         inject, heal = next(self._faults[word])
+        if self._first_targets:
+            inject = replace(inject, target=self._first_targets.pop(0))
         return Turn(inject, min(heal.at_s - inject.at_s, self._longest_s) if long else 0.0)
 
     def next_pair(

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import copy
 import itertools
 import sys
+import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -50,6 +52,7 @@ from crosswind.harness.planning.network import (
     wanted,
 )
 from crosswind.harness.planning.plan import Plan
+from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.protocols import Client, Clients, Slot
 from crosswind.harness.trial import System
 from crosswind.harness.watch import Watch
@@ -502,7 +505,9 @@ class UserSystem(System[Described]):
         unexpected_errors = UnexpectedErrors(lambda: load.had_fault_within(cluster.options.catch_up_s))
         cast(_Clients, load.clients).unexpected_errors = unexpected_errors
         load.facts["unexpected_errors"] = unexpected_errors.counts
-        return _Phases(cluster, AroundLoad(cluster, load, watch), self.pace, unexpected_errors)
+        return _Phases(
+            cluster, AroundLoad(cluster, load, watch), self.pace, unexpected_errors, load.plan.budget
+        )
 
     def mistake(self, crash: BaseException) -> BaseException:
         """Return the error with its traceback shortened to begin in the user's code.
@@ -571,12 +576,18 @@ class _Clients(Clients):
 
 class _Phases:
     def __init__(
-        self, cluster: Described, around: AroundLoad, pace: float, unexpected_errors: UnexpectedErrors
+        self,
+        cluster: Described,
+        around: AroundLoad,
+        pace: float,
+        unexpected_errors: UnexpectedErrors,
+        budget: TimeBudget | None,
     ) -> None:
         self._cluster = cluster
         self._around = around
         self._pace = pace
         self._unexpected_errors = unexpected_errors
+        self._budget = budget
 
     async def begin(self) -> None:
         await self._around.begin(REHEARSAL_DEADLINE_S * self._pace)
@@ -589,10 +600,23 @@ class _Phases:
 
     async def catch_up(self) -> RunFacts:
         await self._around.catch_up()
-        facts: RunFacts = {"unsettled": await self._cluster.unsettled()}
+        facts = await self._wait_until_settled()
         if last_members := await self._cluster.last_members():
             facts["last_members"] = last_members
         return facts
+
+    async def _wait_until_settled(self) -> RunFacts:
+        """Wait for the system's `settled`, but leave time for the final reads."""
+        if self._budget is None:
+            return {"unsettled": await self._cluster.unsettled()}
+        within_s = self._budget.max_settling_s(time.monotonic(), self._cluster.options.catch_up_s)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(within_s):
+                return {"unsettled": await self._cluster.unsettled()}
+        message = (
+            f"`settled` was not true within the {within_s:.0f} s that the hunt had left; raise --time-limit"
+        )
+        return {"unsettled": message, "read_early": True}
 
     async def end(self, *, recovered: bool) -> RunFacts:
         self._unexpected_errors.stop_tolerating()

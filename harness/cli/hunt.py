@@ -109,7 +109,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help=f"draw only these faults and their pairs, or a pair such as kill-during-clock."
         f" The faults are: {', '.join(faults)}",
     )
-    add("--nodes", type=_parse_counts, action="extend", metavar="N,N", help="the node counts (default 3,1)")
+    add(
+        "--nodes",
+        type=_parse_counts,
+        action="extend",
+        metavar="N,N",
+        help="the node counts (default: 3, 1, and 5 if the machine holds them)",
+    )
     add("--check", dest="checks", **list_of_names, help="checks of your own for each history: FILE.py:name")
     add(
         *CONSISTENCY_FLAGS,

@@ -6,9 +6,11 @@ from random import Random
 
 from msgspec.structs import replace
 
+from crosswind.harness.hunt.planner.costs import CALM_S, floor_to_tenths
 from crosswind.harness.hunt.planner.deep import (
     fault_free_mix,
 )
+from crosswind.harness.hunt.planner.opening import may_open, partitions_after_slow_start
 from crosswind.harness.hunt.planner.policies import POLICIES, Situation
 from crosswind.harness.hunt.planner.shapes import (
     has_background,
@@ -20,11 +22,13 @@ from crosswind.harness.hunt.planner.tally import (
     type_of,
 )
 from crosswind.harness.hunt.planner.workloads import (
+    SLOW_CLIENTS,
     workload_scores,
 )
 from crosswind.harness.hunt.space import CALM, Space
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.reports.hunt.journal import (
+    MANY_KEYS,
     Mix,
     Outcome,
 )
@@ -41,10 +45,26 @@ class Chooser:
     def __init__(self, space: Space) -> None:
         self._space = space
         self._tally = Tally(space)
+        self.costs = self._tally.costs
 
     def count(self, mix: Mix) -> None:
         """Note that a run with this mix has begun."""
         self._tally.count(mix)
+
+    def replace(self, planned: Mix, actual: Mix) -> None:
+        """Note that a run has followed the mix that `after_slow_start` gave for it."""
+        self._tally.replace(planned, actual)
+
+    def after_slow_start(self, mix: Mix, max_s: float) -> Mix | None:
+        """Return what a run should do instead of `mix` if its cluster starts slowly, or None to keep to `mix`.
+
+        The hunt's first run has no faults, and lasts only seconds. A slow cluster is too dear to be stopped so soon.
+        """
+        is_first_run = mix.nemeses == CALM and not self._space.has_worked
+        # Over SSH, the machines are prepared for the faults of the plan before the nodes start.
+        if not is_first_run or self._space.groups or not may_open(self._tally):
+            return None
+        return partitions_after_slow_start(self._tally, mix, max_s)
 
     def learn(self, outcome: Outcome) -> None:
         """Note how a run has ended."""
@@ -56,11 +76,31 @@ class Chooser:
         most_s: the limit for the run's load and its quiet time together
         """
         mix = self._choose(number, max_s=most_s)
+        if mix is None:
+            return None
+        mix = self._fitted_to_costs(mix, most_s)
         system = self._space.system
-        if mix is None or not system.has_sql:
+        if not system.has_sql:
             return mix
         sql_variations = variations.drawn(mix.seed, system.description.Client.variations)
         return replace(mix, sql_variations=variations.joined(sql_variations))
+
+    def _fitted_to_costs(self, mix: Mix, max_s: float) -> Mix:
+        """Adapt a run's clients, its length and that of its faults to what earlier runs have measured."""
+        costs = self.costs
+        if costs.is_slow and not self._space.is_sharded:  # Shards need many open commits.
+            mix = replace(mix, concurrency=SLOW_CLIENTS)
+        if not mix.takes_turns:
+            return mix
+        if mix.nodes > 1:
+            mix = replace(mix, stretch=max(mix.stretch, costs.fault_stretch))
+        if costs.is_slow and MANY_KEYS not in mix.shapes:
+            # If no further run would fit after this one, this one keeps its cluster for the rest of the time.
+            room_s = max(CALM_S, max_s - mix.quiet_s - costs.extra_start_s(mix.nodes))
+            further_run_s = costs.slow_overhead_s + _TIME_MARGIN * costs.turn_s(mix.nodes)
+            if room_s < mix.time_limit_s + further_run_s:
+                mix = replace(mix, time_limit_s=floor_to_tenths(room_s))
+        return mix
 
     def _choose(self, number: int, max_s: float) -> Mix | None:
         """Choose the mix of run `number`, without its SQL variations. Return None if no run fits into `max_s`."""
@@ -92,8 +132,14 @@ class Chooser:
     def _candidates(self, max_s: float) -> list[Candidate]:
         """Return the faults that fit into the time, and that some workload can run with."""
         candidates = []
+        # Only the usual cluster, once it has served, can show whether the machine holds a larger one.
+        has_served = self._space.has_served(Mix("", CALM, self._space.nodes[0]))
+        holds_five_nodes = has_served and not self.costs.why_too_large
         for fault, nodes in self._space.alone:
-            fits = fault == NO_FAULT or self._tally.costs.cost_s(fault, nodes) * _TIME_MARGIN <= max_s
+            if self._space.is_optional(nodes) and not holds_five_nodes:
+                continue
+            needed_s = self.costs.cost_s(fault, nodes) * _TIME_MARGIN + self.costs.extra_start_s(nodes)
+            fits = fault == NO_FAULT or needed_s <= max_s
             if fits and workload_scores(self._tally, [fault], nodes):
                 candidates.append((fault, nodes))
         return candidates

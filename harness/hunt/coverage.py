@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Sequence, Set
 from itertools import product
 
-from crosswind.harness.hunt.space import ALL_PAIRS, Space
+from crosswind.harness.hunt.space import ALL_PAIRS, LARGE_CLUSTER, Space
 from crosswind.nemesis.disk.crash_points.tally import FIRST_START
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports.account import Account, Effect
@@ -47,12 +47,14 @@ _UNJUDGED = {
 }
 
 
-def account_of(space: Space, outcomes: Sequence[Outcome]) -> Account:
-    """Return the account of a hunt so far."""
+def account_of(space: Space, outcomes: Sequence[Outcome], why_too_large: str = "") -> Account:
+    """Return the account of a hunt so far. why_too_large: why the machine does not hold five nodes, if it does not"""
     account = Account()
     _enter_choices(account, space, WORKLOADS, space.known_workloads, outcomes)
     _enter_choices(account, space, FAULTS, space.known_faults, outcomes)
     _enter_choices(account, space, NODES, [f"nodes={count}" for count in space.known_nodes], outcomes)
+    if why_too_large and all(outcome.attempt.mix.nodes != LARGE_CLUSTER for outcome in outcomes):
+        account.leave_out(NODES, f"nodes={LARGE_CLUSTER}", why_too_large)
     _enter_choices(account, space, SHAPES, list(SHAPE_FIELDS), outcomes)
     _enter_deletes(account, outcomes)
     _enter_pairs(account, space, outcomes)
@@ -231,9 +233,9 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
         # "dropped" means that the system could not run this mix. The workload is not always to blame: the system may
         # simply need more nodes, or a system call that our faulty disks lack. We assume so if the system has never
         # served with this node count and kind of disk, although it has served in a cluster at least as large.
-        is_tolerated = (
-            outcome.ending == "dropped" and mix.nodes <= max_nodes_served and not space.has_served(mix)
-        )
+        # A class may also be written for fewer than the five nodes that the hunt has added by itself.
+        may_be_unsupported = mix.nodes <= max_nodes_served or space.is_optional(mix.nodes)
+        is_tolerated = outcome.ending == "dropped" and may_be_unsupported and not space.has_served(mix)
         broke = outcome.broke and not is_tolerated
         was_dropped_during_load = outcome.ending == "dropped" and outcome.reached == "load"
         culprit = "+".join(outcome.culprits) or mix.workload

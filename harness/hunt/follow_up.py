@@ -123,6 +123,23 @@ def follow_up(
     return attempt("repeat", mix, faults) if repeats < REPEATS else None
 
 
+def shortened(options: Options, attempt: Attempt, max_s: float) -> Attempt:
+    """Return a repeat without as many of its first faults as it must lose to fit into `max_s`.
+
+    The last faults stay, because the failure showed after them. The attempt is returned as it is if that does not help.
+    """
+    load_s = max_s - attempt.mix.quiet_s
+    if attempt.purpose != "repeat" or not attempt.schedule or attempt.mix.time_limit_s <= load_s:
+        return attempt
+    faults = pairs(from_json(attempt.schedule, known=plan_of(options, attempt.mix).faults()))
+    for first in range(len(faults)):
+        steps = sooner(in_order([step for fault in faults[first:] for step in fault]))
+        mix = mix_for(options, attempt.mix, steps)
+        if mix.time_limit_s <= load_s:
+            return structs.replace(attempt, mix=mix, schedule=to_json(steps), times=1)
+    return attempt
+
+
 def _may_shrink(case: Case, finished_runs: Sequence[Outcome], shrinks: Sequence[Outcome]) -> bool:
     """Tell whether a failure gets another smaller run. The more often it has recurred, the more of them may pass."""
     shrinks_without_failure = sum(not case.shows_in(outcome) for outcome in shrinks)

@@ -28,11 +28,11 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.hunt.capacity import Capacity
 from crosswind.harness.hunt.choice import Chooser
 from crosswind.harness.hunt.coverage import account_of
-from crosswind.harness.hunt.follow_up import AGAIN, follow_up
+from crosswind.harness.hunt.follow_up import AGAIN, follow_up, shortened
 from crosswind.harness.hunt.job import GRACE_S, JUDGED_WITHIN_S, Job, JobResult
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space, plan_of
-from crosswind.harness.hunt.stalls import STALLED, confirm_suspects, recheck, set_aside
+from crosswind.harness.hunt.stalls import READ_EARLY, STALLED, confirm_suspects, recheck, set_aside
 from crosswind.harness.planning.network import HOSTS
 from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.reports.hunt.groups import Case, grouped
@@ -50,6 +50,9 @@ FIRST_SHARE = 0.8
 FALSE_STARTS = 3
 # A crash point at which the system has failed counts as tried this many times, so that later runs prefer other points.
 AVOIDED = 20
+# A run that the time limit interrupts gets this share of the limit to stop and be judged, but at least this long.
+OVERTIME_SHARE = 0.1
+MIN_OVERTIME_S = 20.0
 DISTURBED = "a cluster did not start beside another, but did alone; so the hunt went on with one at a time"
 
 
@@ -110,6 +113,8 @@ class Hunt:
 
         A failure does not count if a mistake in the description of the system could explain it.
         """
+        if any(outcome.hung for outcome in self.outcomes):
+            return True  # Nothing says that the description is to blame.
         failed_runs = [outcome for outcome in self.outcomes if outcome.failure]
         never_started = all(outcome.reached == "start" for outcome in self.outcomes)
         # A failure at the start has a `why` if the nodes exited by themselves, and not by a signal. A wrong setting
@@ -145,7 +150,7 @@ class Hunt:
             self._crowded_runs.add(attempt.number)
         self._last_number = attempt.number
         self.running[attempt.number] = attempt
-        job = self._job_for(attempt, options)
+        job = self._with_alternative(self._job_for(attempt, options))
         self._jobs[attempt.number] = job
         return job
 
@@ -162,12 +167,28 @@ class Hunt:
             command=pasteable(plan.command_with(schedule_path)),
             start_s=self._start_s(attempt),
             among_hosts=plan.network == HOSTS,
+            ending_s=self._chooser.costs.ending_s + attempt.mix.quiet_s,
+            restart_s=self._chooser.costs.restart_s,
+            overtime_s=min(JUDGED_WITHIN_S, self._left_s - within_s + self._overtime_s),
+        )
+
+    def _with_alternative(self, job: Job) -> Job:
+        """Add to a job what it should do instead if its cluster starts slowly."""
+        mix = self._chooser.after_slow_start(job.attempt.mix, self._left_s)
+        if mix is None or not _is_drawn(job.attempt):
+            return job
+        other_job = self._job_for(Attempt(job.attempt.number, mix), job.options)
+        other_job = structs.replace(other_job, ending_s=self._chooser.costs.slow_ending_s)
+        return structs.replace(
+            job, after_slow_start=other_job, within_s=other_job.within_s, overtime_s=other_job.overtime_s
         )
 
     def take(self, task: Job, result: JobResult) -> None:
         """Learn from the result of a run, save it, and update the hunt's page."""
-        attempt = task.attempt
         outcome = result.outcome
+        attempt = outcome.attempt
+        if task.after_slow_start and attempt.mix.nemeses != task.attempt.mix.nemeses:
+            self._chooser.replace(task.attempt.mix, attempt.mix)
         outcome.at_s = round(self.spent_s, 1)
         self._set_aside_if_machine_suspected(outcome)
         if outcome.ending == "cut" and task.within_s >= self._timeout_s(attempt):
@@ -206,7 +227,7 @@ class Hunt:
         if self._has_found and not is_following_up and not self._follow_up():
             return False
         # Past its time limit, the hunt still waits for as long as a job may take to be interrupted and judged.
-        if self.spent_s < self.options.time_s + JUDGED_WITHIN_S + 3 * GRACE_S:
+        if self.spent_s < self.options.time_s + self._overtime_s + 3 * GRACE_S:
             return True
 
         # Every job has ended by now, unless its worker is lost.
@@ -231,7 +252,7 @@ class Hunt:
         space = self._space
         directory = self._journal.directory
         offered = {"workloads": space.workloads, "faults": space.faults, "nodes": list(map(str, space.nodes))}
-        account = account_of(space, self.outcomes)
+        account = account_of(space, self.outcomes, self._chooser.costs.why_too_large)
         summary = Summary(
             directory, self.options, self.outcomes, offered, space.left_out, self.spent_s, complete, account
         )
@@ -267,6 +288,10 @@ class Hunt:
         return self.options.time_s - GRACE_S - self.spent_s
 
     @property
+    def _overtime_s(self) -> float:
+        return min(JUDGED_WITHIN_S, max(MIN_OVERTIME_S, OVERTIME_SHARE * self.options.time_s))
+
+    @property
     def _overhead_s(self) -> float:
         """Return how many seconds longer than planned a run takes, as the 80th percentile of the runs so far.
 
@@ -277,7 +302,12 @@ class Hunt:
 
     @property
     def _overheads_s(self) -> list[float]:
-        """Return how much longer than planned each passing run took, in ascending order."""
+        """Return how much longer than planned each passing run took, in ascending order.
+
+        A slow system has too few runs for statistics, and gets one cautious estimate.
+        """
+        if self._chooser.costs.is_slow:
+            return [self._chooser.costs.slow_overhead_s]
         passed_runs = (outcome for outcome in self.outcomes if outcome.ending == "yes")
         overheads_s = (max(0.0, outcome.took_s - _planned_s(outcome.attempt.mix)) for outcome in passed_runs)
         return sorted(overheads_s) or [0.0]
@@ -342,6 +372,11 @@ class Hunt:
         """
         attempt = outcome.attempt
         failure = outcome.failure
+        if outcome.read_early:
+            # Only a run with more time can remove this doubt.
+            if outcome.doubted:
+                set_aside(outcome, READ_EARLY)
+            return
         is_crowded = attempt.number in self._crowded_runs
         # The runner sets `doubted` if a stall can explain the failure. This method decides whether the doubt stands.
         may_be_stall = outcome.doubted
@@ -418,6 +453,8 @@ class Hunt:
         for case in sorted(idle_cases, key=_priority):
             other_cases = [other for finding in self.findings for other in finding.cases if other is not case]
             attempt = follow_up(self.options, case, self._last_number + 1, other_cases, max_s)
+            if attempt and self._chooser.costs.is_slow:
+                attempt = shortened(self.options, attempt, self._left_s - overhead_s)
             if attempt is None:
                 continue
             cost_s = _planned_s(attempt.mix) + overhead_s

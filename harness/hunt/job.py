@@ -43,6 +43,10 @@ class Job(Struct, frozen=True):
     command: the command that repeats the run's faults. It works after the run is copied into the hunt's directory
     start_s: the timeout for the first operation
     among_hosts: start the process directly in the clients' network namespace, so the run needs no second process
+    ending_s, restart_s: see `TimeBudget`
+    overtime_s: how long the run may take to stop and be judged, once `within_s` has passed
+    after_slow_start: the job to do instead, on the same cluster, if that starts slowly
+    began_s: when the job began, on the clock of the machine that carries it out
     """
 
     attempt: Attempt
@@ -53,6 +57,11 @@ class Job(Struct, frozen=True):
     command: str
     start_s: float | None
     among_hosts: bool
+    ending_s: float = 0.0
+    restart_s: float = 0.0
+    overtime_s: float = JUDGED_WITHIN_S
+    after_slow_start: Job | None = None
+    began_s: float | None = None
 
 
 class JobResult(Struct, frozen=True):
@@ -78,7 +87,7 @@ def carry_out(job: Job) -> JobResult:
         received_from_child() as log_fd,
         output_for_child() as terminal_fd,
     ):
-        request.write(msgspec.msgpack.encode(job))
+        request.write(msgspec.msgpack.encode(msgspec.structs.replace(job, began_s=began_s)))
         request.seek(0)
         passed_fds = request.fileno(), reply.fileno(), archive.fileno(), log_fd, terminal_fd
         program = child_command("crosswind.harness.hunt.runner", *passed_fds, report_fd=report.fileno())
@@ -99,7 +108,7 @@ def carry_out(job: Job) -> JobResult:
             is_stuck = False
             if not in_time:
                 # A run that is out of time gets Ctrl-C. It is stuck if it has to be terminated after that.
-                is_stuck = not _interrupt(process)
+                is_stuck = not _interrupt(process, job.overtime_s)
 
         reply.seek(0)
         archive.seek(0)
@@ -108,13 +117,17 @@ def carry_out(job: Job) -> JobResult:
         except msgspec.DecodeError:
             # The process has ended without a reply.
             if is_stuck:
-                why = f"the run was not judged within {JUDGED_WITHIN_S:.0f} s after its time was up"
+                why = (
+                    f"the run was not judged within {job.overtime_s:.0f} s after its time was up;"
+                    " the hunt's debug.log shows how far it came"
+                )
             else:
                 why = _describe_exit(process.returncode, output)
             # Once a run has begun, it catches Ctrl-C and replies. So if Ctrl-C ended the process, the run had not
             # begun yet, and nothing is broken.
             had_not_begun = not in_time and process.returncode in (-signal.SIGINT, 128 + signal.SIGINT)
             outcome = Outcome(job.attempt, "unknown", words.visible(why), "start", broke=not had_not_begun)
+            outcome.hung = is_stuck
 
         # If the process has reported a bug in Crosswind, raise it. But a violation ("no") matters more, and is kept.
         if outcome.ending != "no":
@@ -122,7 +135,8 @@ def carry_out(job: Job) -> JobResult:
         # A run that lacks a verdict only because it was interrupted counts as cut short.
         if not in_time and outcome.ending in ("unknown", "dropped") and not outcome.broke:
             outcome.ending = "cut"
-            outcome.why = ""
+            if outcome.reached != "load":
+                outcome.why = ""
         outcome.took_s = round(time.monotonic() - began_s, 1)
         return JobResult(outcome, archive.read())
 
@@ -144,10 +158,10 @@ def _wait(process: subprocess.Popen[bytes], until_s: float) -> bool:
     return False
 
 
-def _interrupt(process: subprocess.Popen[bytes]) -> bool:
+def _interrupt(process: subprocess.Popen[bytes], within_s: float) -> bool:
     """End a run. Return whether Ctrl-C was enough."""
     process.send_signal(signal.SIGINT)
-    if _wait(process, time.monotonic() + JUDGED_WITHIN_S) or _has_ended(process, GRACE_S):
+    if _wait(process, time.monotonic() + within_s) or _has_ended(process, GRACE_S):
         return True
     process.terminate()
     if not _has_ended(process, 1.0):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crosswind.harness.hunt.stalls import STALLED, set_aside
+from crosswind.harness.hunt.stalls import READ_EARLY, STALLED, set_aside
 from crosswind.reports.hunt.journal import Failure, Outcome
 from crosswind.reports.hunt.names import is_excluded
 
@@ -46,4 +46,4 @@ def apply_known(outcome: Outcome, patterns: Sequence[str]) -> None:
     outcome.suspect = None
     record_failures(outcome, outcome.failures, suspects, patterns)
     if outcome.doubted:
-        set_aside(outcome, STALLED)
+        set_aside(outcome, READ_EARLY if outcome.read_early else STALLED)

@@ -13,6 +13,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -30,9 +31,13 @@ from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.hunt.follow_up import AGAIN, folded, steps_of, write_again
 from crosswind.harness.hunt.job import GRACE_S, Job, JobResult
 from crosswind.harness.hunt.known import record_failures
+from crosswind.harness.hunt.measuring import MemoryWatch, times_of
+from crosswind.harness.hunt.planner.costs import CALM_S
 from crosswind.harness.hunt.space import CALM, plan_of
-from crosswind.harness.hunt.stalls import may_be_stall, stall_s
+from crosswind.harness.hunt.stalls import may_be_late, may_be_stall, stall_s
 from crosswind.harness.log import sent_to_parent
+from crosswind.harness.planning.plan import Plan
+from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.run import UnsavedViolationError, again, only_time_undecided
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports import words
@@ -47,6 +52,12 @@ from crosswind.system.loading import load as load_system
 _MAX_QUOTED_CHARACTERS = 500
 # A shell adds this to the number of the signal that ended its program.
 _BY_SIGNAL = 128
+# {a phase of a run: what goes on in it}, the latest first
+_ACTIVITIES = {
+    "final": "during the final reads, which are repeated while data is missing",
+    "recovered": "while it waited for the nodes to catch up",
+    "heal": "before the system had recovered from the faults",
+}
 
 
 def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda outcome: None) -> JobResult:
@@ -55,6 +66,8 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     tell: is called with the outcome before the run's files are archived
     """
     os.chdir(job.sources.place(scratch / "sources"))
+    began_s = job.began_s or time.monotonic()
+    memory = MemoryWatch()
     attempt = job.attempt
     runs = scratch / "runs"
     gave_up = threading.Event()
@@ -65,17 +78,7 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
         threading.Timer(job.start_s, _expect_operations, (runs, gave_up)).start()
 
     try:
-        # Load the system once, and pass it to the plan as an object. A run with such an object stays in this process.
-        # It is marked as loadable, because a command can still load it again by its name.
-        system = Reference(job.options.system)
-        system.thing = load_system(job.options.system)
-        system.loadable = True
-        plan = plan_of(
-            msgspec.structs.replace(job.options, system=system),
-            attempt.mix,
-            fail_fast=True,
-            tried=tuple(job.tried),
-        )
+        plan = _plan_of_job(job, began_s)
         # This executes the run once, and saves it under `runs`.
         again(plan, runs, steps_of(plan, attempt), tuning=None)
     except UnsavedViolationError as unsaved:
@@ -98,7 +101,13 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         run = run or load((runs / LATEST).resolve())
+        if job.after_slow_start and plan.after_slow_start and run.history.facts.get("nemeses"):
+            # Only the alternative has faults, so the run has followed that.
+            job = job.after_slow_start
+            plan = plan.after_slow_start
         outcome = _outcome(job, run, error_message, error)
+        outcome.times = times_of(run.history, began_s, time.monotonic())
+        outcome.memory_share = memory.peak_share
     except RecordError as read_error:
         outcome = Outcome(attempt, "unknown", error_message or str(read_error), "start")
     outcome.why = words.without_middle(words.visible(outcome.why), _MAX_QUOTED_CHARACTERS)
@@ -118,6 +127,31 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     if schedule:
         write_again(plan, schedule, run.path / AGAIN)
     return JobResult(outcome, _archive(run, scratch))
+
+
+def _plan_of_job(job: Job, began_s: float) -> Plan:
+    """Return the plan of a job's run, with its time budget and its alternative for a slow start."""
+    # Load the system once, and pass it to the plan as an object. A run with such an object stays in this process.
+    # It is marked as loadable, because a command can still load it again by its name.
+    system = Reference(job.options.system)
+    system.thing = load_system(job.options.system)
+    system.loadable = True
+    options = msgspec.structs.replace(job.options, system=system)
+    budget = TimeBudget(began_s + job.within_s, job.ending_s, job.restart_s)
+
+    alternative = None
+    if other_job := job.after_slow_start:
+        # It replaces the hunt's run without faults, so it begins without faults.
+        other_budget = replace(budget, ending_s=other_job.ending_s, fault_free_s=CALM_S)
+        alternative = plan_of(options, other_job.attempt.mix, fail_fast=True, budget=other_budget)
+    return plan_of(
+        options,
+        job.attempt.mix,
+        fail_fast=True,
+        tried=tuple(job.tried),
+        budget=budget,
+        after_slow_start=alternative,
+    )
 
 
 def _archive(run: Run, scratch: Path) -> bytes:
@@ -146,6 +180,7 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
     outcome = Outcome(attempt, run.validity.value, reached="rehearsal" if run.history.ops else "start")
     outcome.misspelled = tuple(metadata.get("misspelled", ()))
     outcome.stall_s = stall_s(run.history)
+    outcome.read_early = metadata.get("read_early", False)
     # Find the workloads to blame for an early end. These are the workloads that turned out to share their data, or else
     # the workload that was being rehearsed.
     culprits = metadata.get("shared_data") or [metadata.get("rehearsing", "")]
@@ -162,7 +197,11 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
 
     failures = [folded(failure, attempt) for failure in failures_in(run, measured, findings)]
     if failures:
-        suspects = [failure for failure in failures if may_be_stall(run.history, failure)]
+        suspects = [
+            failure
+            for failure in failures
+            if may_be_stall(run.history, failure) or may_be_late(run.history, failure)
+        ]
         certain_failures = [failure for failure in failures if failure not in suspects]
         record_failures(outcome, certain_failures, suspects, job.options.exclude)
         # A node that exits by itself while it starts, and not by a signal, may have been given a wrong setting.
@@ -178,6 +217,9 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
         # The system cannot run this configuration even without faults, so the hunt drops it.
         outcome.ending = "dropped"
         outcome.why = error_message
+    elif isinstance(error, KeyboardInterrupt) and run.validity is Validity.UNKNOWN:
+        activities = (activity for phase, activity in _ACTIVITIES.items() if phase in metadata["phases"])
+        outcome.why = f"its time was up {next(activities, 'during the load')}"
     elif run.validity is not Validity.YES:
         reasons = (verdict.summary for verdict in run.verdicts or () if verdict.valid is run.validity)
         outcome.why = error_message or words.readable(next(reasons, "the run was not judged"))

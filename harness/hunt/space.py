@@ -23,6 +23,7 @@ from crosswind.nemesis import NEMESES, does_of, having
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.network.partition import Partition
+from crosswind.nemesis.network.splits import MIN_NODES
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.pairs import AFTER, DURING, Pair, kinds_in, ways
 from crosswind.nemesis.process.kill import Kill
@@ -52,6 +53,8 @@ CALM = (NO_FAULT,)
 DISKS = "faults of disks"
 # In --without and not_promised, this stands for all pairs of faults.
 ALL_PAIRS = "pairs"
+# A bridge and a ring of majorities need so many nodes, and so do some bugs of elections.
+LARGE_CLUSTER = MIN_NODES
 _WITHOUT = "left out by --without"
 _UNPROMISED = "the system's class has it in not_promised"
 
@@ -109,10 +112,12 @@ class Space:
         self._check_names([*user_workloads, *user_faults])
         self._requested_faults = kinds_in(options.nemeses)
 
-        # Node counts, pairs of faults and workloads. By default, a hunt uses a usual cluster and a single node. The
-        # system's layout decides how many nodes each of these really has.
-        usual_nodes = [len(system.layout(count).roles) for count in (NODES, 1)]
+        # Node counts, pairs of faults and workloads. The system's layout decides how many nodes a cluster really has.
+        wanted_nodes = (NODES, LARGE_CLUSTER, 1) if system.has_replicas else (NODES, 1)
+        usual_nodes = [len(system.layout(count).roles) for count in wanted_nodes]
         self.nodes = self._node_counts(options.nodes or usual_nodes)
+        self._has_default_nodes = not options.nodes and usual_nodes[0] != LARGE_CLUSTER
+        self._leave_out_large_cluster()
         self.asked_pairs = list(filter(None, map(Pair.parse, options.nemeses)))
         unpromised = dict.fromkeys(system.options.not_promised, _UNPROMISED)
         exclusions = unpromised | dict.fromkeys(options.without, _WITHOUT)
@@ -148,6 +153,23 @@ class Space:
         # Planning a requested pair raises PlanError, with the reason, if the pair cannot run.
         for pair in self.asked_pairs:
             self._plan_of(str(pair), max(self.nodes))
+
+    def is_optional(self, nodes: int) -> bool:
+        """Return whether the hunt uses this node count only if the machine holds it."""
+        return nodes == LARGE_CLUSTER and self._has_default_nodes
+
+    def _leave_out_large_cluster(self) -> None:
+        """Remove the optional node count if it is clear before any run that it does not suit."""
+        if not any(map(self.is_optional, self.nodes)):
+            return
+        if NODES not in self.nodes:
+            reason = f"nodes={NODES} is left out, and so are larger clusters"
+        elif self.options.ssh:
+            reason = "with --ssh, it must be named in --nodes"
+        else:
+            return
+        self.left_out[f"nodes={LARGE_CLUSTER}"] = reason
+        self.nodes = self._node_counts([count for count in self.nodes if count != LARGE_CLUSTER])
 
     def _all_faults(self, other_faults: Sequence[str]) -> list[str]:
         """Return the hunt's faults, followed by `other_faults`. Leave out "kill" if "kill:api" stands for it."""

@@ -29,6 +29,8 @@ _DEADLINE_ANOMALIES = {
     "stalled-watch": "start",
 }
 STALLED = "the machine stalled"
+READ_EARLY = "the hunt had no time to wait for `settled`, so this may only be late; raise --time-limit"
+_LATE_ELEMENTS = ("lost-element", "revived-element")
 
 
 def stall_s(history: History, since: str = "start") -> float:
@@ -48,12 +50,18 @@ def stall_s(history: History, since: str = "start") -> float:
 def may_be_stall(history: History, failure: Failure) -> bool:
     """Return whether a stall of the machine can explain a failure."""
     # If the run stopped early, the wrong element showed before the final reads. So their deadline cannot explain it.
-    showed_early = failure.kind in ("lost-element", "revived-element") and "stopped_early" in history.facts
+    showed_early = failure.kind in _LATE_ELEMENTS and "stopped_early" in history.facts
     return (
         failure.kind in _DEADLINE_ANOMALIES
         and not showed_early
         and stall_s(history, _DEADLINE_ANOMALIES[failure.kind]) > 0
     )
+
+
+def may_be_late(history: History, failure: Failure) -> bool:
+    """Return whether a failure might have vanished, if the run had had the time to wait until the system settled."""
+    needs_final_reads = failure.showed_at_end or failure.kind in _LATE_ELEMENTS
+    return needs_final_reads and history.facts.get("read_early", False)
 
 
 def set_aside(outcome: Outcome, cause: str) -> None:

@@ -130,6 +130,8 @@ class BackToBack(Injector):
         self._rushes = bool(plan.rushing)
         self._has_background = plan.background_maintenance
         self._has_replicas = plan.subject.has_replicas
+        self._restart_s = plan.budget.restart_s if plan.budget else 0.0
+        self._fault_free_s = plan.budget.fault_free_s if plan.budget else 0.0
 
         # The state of the run.
         self._start_s = 0.0
@@ -262,7 +264,7 @@ class BackToBack(Injector):
     async def _draw_and_take_turn(self, turns: Turns, name: str, until_s: float, *, long: bool) -> bool:
         """Carry out the next fault or pair with this name. Return whether each of its faults had a proven effect."""
         drawn_faults = self._draw(turns, name, long=long)
-        await self._sleep_until(self._start_s + drawn_faults[0].earliest_s)
+        await self._sleep_until(self._start_s + max(drawn_faults[0].earliest_s, self._fault_free_s))
 
         # Shorten the faults to the time that is left.
         left_s = until_s - now_s() - CALM_AT_END_S - SLACK_S
@@ -348,7 +350,9 @@ class BackToBack(Injector):
             failovers = 1
         else:
             failovers = 0
-        return failovers * (self._failover_s + SLACK_S) + LINGER_S
+        does = declared(self._nemesis_of_kind(name))
+        restart_s = self._restart_s if does.restarts and does.harms else 0.0
+        return failovers * (self._failover_s + SLACK_S) + LINGER_S + restart_s
 
     async def _wait_for_recovery(self, within_s: float) -> bool:
         """Wait until clients are served again and, if the system has leaders, a node leads. Return False on timeout."""

@@ -32,6 +32,7 @@ from crosswind.harness.defaults import (
 )
 from crosswind.harness.errors import PlanError, known
 from crosswind.harness.planning import shapes
+from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.nemesis import AIMABLE, NEMESES
 from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
 from crosswind.nemesis.own import OwnFault
@@ -72,6 +73,9 @@ class Plan:
     checks:       references to user-defined checks
     network:      the backend in use: "hosts", "proxies" or "ssh"
     not_given:    which of time_limit_s, rate and nodes were None. This is preserved in copies and stored plans
+    budget:       the time that a hunt gives the run. It is not stored
+    after_slow_start: the plan to follow instead if the cluster starts slowly. It must need the same cluster and
+                  workloads. It is not stored
     """
 
     workload: str
@@ -106,6 +110,8 @@ class Plan:
     background_maintenance: bool = field(default=False, kw_only=True)
     sql_variations: str | None = field(default=None, kw_only=True)
     round_trip_ms: str | None = field(default=None, kw_only=True)
+    budget: TimeBudget | None = field(default=None, kw_only=True, compare=False, repr=False)
+    after_slow_start: Plan | None = field(default=None, kw_only=True, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         """Check the options, and bring them into their normal form. Raises PlanError."""
@@ -557,7 +563,7 @@ class Plan:
             arguments.append(f"{flag('nemesis')}={','.join(faults)}")
 
         # Some fields need no flag: they are handled above, are derived from others, or were left to their defaults.
-        # Neither do the fields that are left out when plans are compared (`tried` and `may_skip`).
+        # Neither do the fields that are left out when plans are compared, such as `tried`.
         fields_without_flag = ("workload", "nemeses", "not_given", "turns", *self.not_given)
         for option in fields(self):
             if option.name in fields_without_flag or not option.compare:
@@ -587,8 +593,9 @@ class Plan:
 
     def to_json(self) -> dict[str, Any]:
         plan = asdict(self) | {"nemeses": list(map(str, self.nemeses)), "checks": list(map(str, self.checks))}
-        del plan["tried"]
         del plan["leave_running"]  # A repetition of the stored plan must not wait for Ctrl-C.
+        for name in ("tried", "budget", "after_slow_start"):
+            del plan[name]
         return plan | {"not_given": list(self.not_given), "turns": list(map(str, self.turns))}
 
     @classmethod

@@ -6,7 +6,7 @@ answer them from its own state alone.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
@@ -158,6 +158,14 @@ class Partition(BaseNemesis):
         del active_faults.injected[step.number]
         active_faults.mend(cut.links)
         return await _evidence(cluster, step, cut, facts)
+
+
+def classic_targets(nodes: int, capabilities: Collection[str], *, has_leader: bool) -> tuple[str, ...]:
+    """Return the partitions to try first on a cluster of this size. They are those of Jepsen's analyses."""
+    isolate = "isolate-leader" if has_leader else "isolate-random"
+    if nodes >= MIN_NODES and "split" in capabilities:
+        return isolate, "bridge", "ring", "halves"
+    return isolate, "isolate-random", isolate
 
 
 async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:

@@ -86,6 +86,7 @@ def failure_in(run: Run, measured: Measured, finding: RunFinding) -> Failure:
         workload=failed_workload,
         sql=tuple(finding.sql),
         checker=finding.checker,
+        showed_at_end=shown_ns >= run.history.facts.get("phases", {}).get("final", math.inf),
     )
 
 

@@ -6,7 +6,6 @@ from crosswind.checkers.words import count
 from crosswind.reports.ci import Listed, SearchResult
 from crosswind.reports.hunt.groups import failure_of
 from crosswind.reports.hunt.summary import Summary, describe_run, frequency, related_runs
-from crosswind.reports.words import OUTCOME
 
 
 def for_ci(summary: Summary) -> SearchResult:
@@ -28,7 +27,7 @@ def for_ci(summary: Summary) -> SearchResult:
     return SearchResult(
         title=f"crosswind hunt {summary.options.system}",
         validity=validity,
-        verdict=OUTCOME[validity],
+        verdict=summary.label,
         headline=headline,
         complete=summary.complete and summary.account.complete,
         seed=summary.options.seed,

@@ -153,6 +153,7 @@ class Failure(Struct, frozen=True):
     workload: the workload that showed the violation; "" if it belongs to the run as a whole
     sql:      the statements of each operation that shows the violation, if the SQL client sent them
     checker:  the checker that found the violation; "" in journals of earlier releases
+    showed_at_end: whether the violation appeared only in the final reads, or has no time
     """
 
     name: Name
@@ -164,6 +165,7 @@ class Failure(Struct, frozen=True):
     workload: str = ""
     sql: tuple[str, ...] = ()
     checker: str = ""
+    showed_at_end: bool = False
 
     @property
     def source(self) -> tuple[str, str, bool]:
@@ -183,6 +185,24 @@ class Failure(Struct, frozen=True):
     @property
     def faults(self) -> int:
         return len(self.schedule) // 2
+
+
+class Times(Struct, frozen=True):
+    """How long the parts of a run took.
+
+    start_s:    from the start of the run's process until the load began
+    ending_s:   from the end of the load until the verdict. It includes the recovery and the final reads
+    failover_s: the median time from a fault until another node led; None if none took over
+    restart_s:  the median time that nodes needed to start again; None if none did
+    nodes_s:    the part of `start_s` that the nodes needed, until the first operation began
+    """
+
+    start_s: float
+    load_s: float
+    ending_s: float
+    failover_s: float | None = None
+    restart_s: float | None = None
+    nodes_s: float = 0.0
 
 
 class Outcome(Struct, tag="run", omit_defaults=True):
@@ -212,6 +232,10 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     suspects:  the run's other failures that a stall or another cluster may have caused
     deletes:   for each workload that supports deletes, why it deleted nothing; "" if it did delete
     actions:   how many maintenance actions succeeded in the background
+    times:     how long the parts of the run took; None if it had no load, and in journals of earlier releases
+    memory_share: the largest share of the available memory that the cluster used
+    read_early: whether the time limit made the final reads begin before the system had settled
+    hung:      whether the run's process had to be killed. It is then unknown how far the run had come
     """
 
     attempt: Attempt
@@ -243,6 +267,10 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     further: tuple[Failure, ...] = ()
     known: tuple[Failure, ...] = ()
     suspects: tuple[Failure, ...] = ()
+    times: Times | None = None
+    memory_share: float = 0.0
+    read_early: bool = False
+    hung: bool = False
 
     @property
     def failures(self) -> list[Failure]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import statistics
 import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -46,6 +47,8 @@ WIDTH = 100
 # A hunt has ended early, or late, at these multiples of its time limit.
 EARLY = 0.75
 LATE = 1.15
+# A pass is incomplete if the hunt has tried less than this share of the kinds of fault that it could have tried.
+SMALL_PART = 0.5
 DOUBTS_TOLD = 3
 RUNS_LISTED = 300
 # {a unit of the account: its label}, for the units whose cases are listed by name
@@ -102,7 +105,35 @@ class Summary:
             return validity, f"No run passed under faults: {self._why_vacuous(extent)}"
         if validity is Validity.UNKNOWN:
             return validity, f"Not all that was asked for was tried; nothing found in {extent}"
-        return validity, f"Nothing {('new ' if self.excluded else '')}found in {extent}"
+        reason = f"Nothing {('new ' if self.excluded else '')}found in {extent}"
+        if self._is_small_part:
+            reason += ", which is only a small part; raise --time-limit"
+        return validity, reason
+
+    @property
+    def label(self) -> str:
+        """Return the first word of the headline, such as FAIL."""
+        validity, _ = self.conclusion
+        return "INCOMPLETE" if validity is Validity.YES and self._is_small_part else words.OUTCOME[validity]
+
+    @property
+    def _is_small_part(self) -> bool:
+        possible_faults = set(self.offered["faults"]) - {NO_FAULT}
+        return self.account.count(FAULTS).tried < SMALL_PART * len(possible_faults)
+
+    @property
+    def times(self) -> str:
+        """Say how long the parts of a run usually took; "" if no run had a load."""
+        runs = [outcome.times for outcome in self.outcomes if outcome.times]
+        durations_s = {
+            "start": [times.start_s for times in runs],
+            "failover": [times.failover_s for times in runs if times.failover_s],
+            "restart": [times.restart_s for times in runs if times.restart_s],
+            "recovery and final reads": [times.ending_s for times in runs],
+        }
+        return ", ".join(
+            f"{part} {statistics.median(values):.1f} s" for part, values in durations_s.items() if values
+        )
 
     def _why_vacuous(self, extent: str) -> str:
         """Say why no run passed under faults, and what to do. extent: how many faults and workloads were tried"""
@@ -202,7 +233,8 @@ class Summary:
         """Describe each failure that is no finding because the machine may have caused it, unless `doubts` has it."""
         finding_names = {case.failure.name for finding in self.findings for case in finding.cases}
         return [
-            f"run {run.attempt.number} also showed {failure.name}, which a stall of the machine or another cluster"
+            f"run {run.attempt.number} also showed {failure.name}, which"
+            f" {'final reads before `settled`' if run.read_early else 'a stall of the machine or another cluster'}"
             f" may have caused: {failure.headline}"
             for run in self.outcomes
             for failure in run.suspects
@@ -404,12 +436,10 @@ def line(outcome: Outcome) -> str:
 
 def text(summary: Summary) -> str:
     """Return the page for the terminal."""
-    validity, reason = summary.conclusion
+    _, reason = summary.conclusion
     options = summary.options
     directory = os.path.relpath(summary.directory)
-    lines = [
-        f"{words.OUTCOME[validity]}  {reason} ({options.system}, {clock(summary.spent_s)}, seed {options.seed})"
-    ]
+    lines = [f"{summary.label}  {reason} ({options.system}, {clock(summary.spent_s)}, seed {options.seed})"]
     for blocker in summary.blockers:
         lines += _field("because", blocker)
     for finding in summary.findings:
@@ -457,6 +487,7 @@ def _finding_lines(finding: Group, directory: str) -> list[str]:
 def _coverage_lines(summary: Summary) -> list[str]:
     """Return the lines that say how the runs ended, and what they tried."""
     lines = _field("runs", summary.endings) + _field("in all", summary.totals)
+    lines += _field("times", summary.times)
     for unit, label in LISTED.items():
         tried_cases = [entry.case for entry in summary.entries(unit) if entry.tried]
         counts = [f"{case.removeprefix('nodes=')} ({summary.tries[unit, case]})" for case in tried_cases]

@@ -41,6 +41,7 @@ def test_every_option_of_a_plan_is_a_keyword_of_run_and_reaches_the_plan(monkeyp
     monkeypatch.setattr("crosswind.harness.api.Plan", planned)
     given = {field.name: field.name for field in fields(Plan)[3:]} | {"checks": ("a",), "tried": ({},)}
     del given["not_given"], given["turns"]  # the plan derives these
+    del given["budget"], given["after_slow_start"]  # only a hunt sets these
     with pytest.raises(LookupError) as raised:
         crosswind.run(**given, seed=7)
     assert raised.value.args == (given | {"workload": "register", "nemeses": ("partition",), "seed": 7},)

@@ -14,7 +14,7 @@ import pytest
 from crosswind.reports.hunt.journal import HUNTS, read
 from crosswind.reports.stored.record import LATEST, RecordError
 from tests.systems import feed
-from tests.systems.stores import described, leaderless, replaced, snapshots
+from tests.systems.stores import described, leaderless, replaced, slow, snapshots
 from tests.systems.test_broken_stores import BROKEN
 
 pytestmark = pytest.mark.long
@@ -23,14 +23,15 @@ pytestmark = pytest.mark.long
 FRAGILE = ("disk", "power-off", "queue")
 # {a class: what it and its subclasses do not promise}; the first that fits counts
 LIMITS = {
+    slow.Majority: ("nodes=1", *FRAGILE),
     described.Queue: ("nodes=3", "register", "set", "kill", "stop"),
     described.WritesAside: ("nodes=3", *FRAGILE),
     described.Retries: ("nodes=3", "register", *FRAGILE),
     described.SetsidWithoutSync: ("nodes=3", "disk", "queue"),
     described.Setsid: ("nodes=3", *FRAGILE),
     described.Gossip: ("register", *FRAGILE),
-    described.IgnoresDiskErrors: ("nodes=1", "power-off", "queue"),
-    described.Quorum: ("nodes=1", *FRAGILE),
+    described.IgnoresDiskErrors: ("nodes=1", "nodes=5", "power-off", "queue"),
+    described.Quorum: ("nodes=1", "nodes=5", *FRAGILE),  # its quorums have two nodes
     snapshots.Snapshots: ("nodes=3", "register", "queue"),
     feed.Feed: ("nodes=3", "kill", "stop"),
     leaderless.Leaderless: (),
@@ -113,3 +114,19 @@ def test_a_correct_store_passes(store, tmp_path):
     with hunting(store, tmp_path) as hunt:
         said = hunt.stdout.read()
         assert hunt.wait() == 0, said
+
+
+@pytest.mark.parametrize(("store", "code"), [(slow.Slow, 0), (slow.SlowGoesOnAlone, 1)])
+def test_a_slow_store_is_partitioned_in_its_first_run(store, code, tmp_path):
+    with hunting(store, tmp_path, "--jobs=1") as hunt:
+        output = hunt.stdout.read()
+        assert hunt.wait() == code, output
+    _, (first, *_) = read(tmp_path / HUNTS / LATEST)
+    assert first.faults_tried == ("partition",)
+
+
+@pytest.mark.parametrize(("store", "ending"), [(slow.Majority, "passed"), (slow.TwoAreEnough, "failed")])
+def test_five_nodes_show_a_quorum_that_is_too_small(store, ending, tmp_path):
+    with hunting(store, tmp_path, "--nemesis=partition", "--time=10m", "--jobs=1") as hunt:
+        line = next(line for line in hunt.stdout if "partition, 5 nodes" in line)
+    assert ending in line

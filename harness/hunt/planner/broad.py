@@ -65,7 +65,7 @@ def broad_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s:
     max_faults = MOST_KINDS if node_counts_of_due_faults else rng.randint(3, MOST_KINDS)
 
     faults = _broad_faults(tally, rng, costs, nodes, room_s, max_faults)
-    round_s = tally.costs.turn_s(nodes) * sum(costs[fault] for fault in faults)
+    round_s = sum(tally.costs.cost_s(fault, nodes) for fault in faults)
     return Mix(
         workload=choose_workloads(tally, rng, faults, nodes),
         nemeses=tuple(faults),
@@ -94,7 +94,6 @@ def _broad_faults(
 ) -> list[str]:
     """Choose the faults of a broad run, in the order of their turns. costs: {available fault: its `cost`}"""
     favoured_fault = _favoured_slow_fault(tally, costs, nodes)
-    turn_s = tally.costs.turn_s(nodes)
 
     def score(fault: str) -> tuple[bool, bool, int, bool, bool, float]:
         """Return a partly random sort key. The fault with the greatest key is chosen first.
@@ -122,7 +121,7 @@ def _broad_faults(
         # Outages may fill only a share of the run. The system still serves during a light fault, so such a fault
         # may also use the rest.
         share = 1 if costs[other] == LIGHT else OUTAGE_SHARE
-        needed_s = turn_s * sum(costs[fault] for fault in (*group, other))
+        needed_s = sum(tally.costs.cost_s(fault, nodes) for fault in (*group, other))
         has_time = needed_s <= share * room_s or len(group) < 2
         return len(group) < max_faults and has_time
 

@@ -6,10 +6,15 @@ import math
 import statistics
 from collections import defaultdict
 
-from crosswind.harness.hunt.space import Space
+from crosswind.harness.hunt.space import LARGE_CLUSTER, Space
+from crosswind.harness.planning.time_budget import JUDGING_S, SLOW_START_S
+from crosswind.nemesis import does_of
+from crosswind.nemesis.network.partition import Partition
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports.hunt.journal import (
+    MANY_KEYS,
     Outcome,
+    Times,
 )
 from crosswind.system.loading import is_own
 
@@ -29,6 +34,13 @@ OUTAGE_NEEDS = frozenset({"kill", "pause", "cut"})
 # The largest share of the hunt for one run, unless its faults need more.
 # Crash points get twice that, and slow failovers three times.
 LARGEST_SHARE = 1 / 9
+# A run keeps at most this share of the hunt for its ending, so that one stuck recovery does not prevent all later runs.
+_MAX_ENDING_SHARE = 1 / 3
+# Five nodes are tried if they start within this share of the hunt, and need at most this share of the memory.
+_MAX_START_SHARE = 1 / 6
+_MAX_MEMORY_SHARE = 0.8
+# If failovers are slower than the system's class says, faults last up to so many times as long.
+_MAX_FAULT_STRETCH = 3.0
 
 
 class Costs:
@@ -39,18 +51,131 @@ class Costs:
         # {node count: the measured seconds of a plain outage}
         self._turns_s: dict[int, list[float]] = defaultdict(list)
         self._overheads_s: list[float] = []
+        # (the outcome of a run, how long its parts took)
+        self._timed_runs: list[tuple[Outcome, Times]] = []
 
-    def learn(self, outcome: Outcome) -> None:
+    def learn(self, outcome: Outcome, *, is_drawn: bool) -> None:
+        """Note what a run has cost. is_drawn: whether the planner has chosen the run, which is then no repeat"""
         mix = outcome.attempt.mix
-        # Measure the time that a run spends outside its load.
-        if outcome.reached == "load" and outcome.failure is None:
-            self._overheads_s.append(outcome.took_s - mix.time_limit_s - mix.quiet_s)
-        # Measure how long a plain outage takes on this number of nodes. `outcome.faults` counts the injections that
-        # took effect, and `cost` says how long a fault takes, as a multiple of a plain outage.
-        if mix.back_to_back and len(mix.nemeses) > 1 and outcome.ending == "yes" and outcome.faults:
-            costs = [self.cost(fault, mix.nodes) for fault in outcome.effective or mix.nemeses]
-            seconds_per_injection = mix.time_limit_s / outcome.faults
-            self._turns_s[mix.nodes].append(seconds_per_injection / statistics.mean(costs))
+        # A run with many keys writes them before its load and reads them after it, so its times are not typical.
+        if outcome.times and MANY_KEYS not in mix.shapes:
+            self._timed_runs.append((outcome, outcome.times))
+        if not is_drawn or outcome.reached != "load" or outcome.failure:
+            return
+        self._overheads_s.append(outcome.took_s - mix.time_limit_s - mix.quiet_s)
+
+        # Measure how long a plain outage takes, with its failover and its recovery.
+        # The opening run of a quick system has too few partitions for that.
+        is_long_opening = self.is_slow and mix.nemeses == (Partition.name,)
+        has_typical_turns = mix.back_to_back and (len(mix.nemeses) > 1 or is_long_opening)
+        if has_typical_turns and outcome.faults and (outcome.times or outcome.ending == "yes"):
+            faults = outcome.effective or mix.nemeses
+            load_s = outcome.times.load_s if outcome.times else mix.time_limit_s
+            injection_s = load_s / outcome.faults - statistics.mean(map(self._restart_s_of, faults))
+            mean_cost = statistics.mean(self.cost(fault, mix.nodes) for fault in faults)
+            if injection_s > 0:
+                self._turns_s[mix.nodes].append(injection_s / mean_cost)
+
+    def start_s(self, nodes: int) -> float:
+        """Return how long a cluster takes to start, or 0 if none has started. Nodes share the cores as they start."""
+        starts = [(outcome.attempt.mix.nodes, times.start_s) for outcome, times in self._timed_runs]
+        measured_s = [start_s for count, start_s in starts if count == nodes]
+        scaled_s = [start_s * max(1, nodes / count) for count, start_s in starts]
+        return statistics.median_low(measured_s or scaled_s or [0.0])
+
+    def extra_start_s(self, nodes: int) -> float:
+        """Return how much longer than the hunt's usual cluster this one takes to start."""
+        return max(0.0, self.start_s(nodes) - self.start_s(self._space.nodes[0]))
+
+    @property
+    def is_slow(self) -> bool:
+        """Return whether the system starts so slowly that a hunt has only a few runs."""
+        # Crosswind's own start does not count, because a busy machine would make every system slow.
+        starts_s = [times.nodes_s for _, times in self._timed_runs]
+        return statistics.median_high(starts_s or [0.0]) >= SLOW_START_S
+
+    @property
+    def ending_s(self) -> float:
+        """Return the time that a run keeps for healing, recovery, the final reads and the verdict."""
+        if self.is_slow:
+            return self.slow_ending_s
+        return min(self._measured_ending_s, _MAX_ENDING_SHARE * self._space.options.time_s)
+
+    @property
+    def slow_ending_s(self) -> float:
+        """Return `ending_s` for a slow system, which cannot afford to lose a run.
+
+        It is enough to prove a loss, for which the final reads must lack the data for `catch_up_s`.
+        """
+        proving_s = self._space.system.options.catch_up_s + JUDGING_S
+        recovery_s = max(self._measured_ending_s, 2 * self.turn_s(self._space.nodes[0]))
+        return min(recovery_s + proving_s, _MAX_ENDING_SHARE * self._space.options.time_s)
+
+    @property
+    def _measured_ending_s(self) -> float:
+        """Return how long the ending of a run usually takes if nothing is wrong."""
+        endings_s = [
+            times.ending_s - outcome.attempt.mix.quiet_s
+            for outcome, times in self._timed_runs
+            if not (outcome.failure or outcome.suspect)
+        ]
+        return statistics.median_high(endings_s or [0.0])
+
+    @property
+    def slow_overhead_s(self) -> float:
+        """Return the time that a run of a slow system needs besides its load."""
+        return self.start_s(self._space.nodes[0]) + self.slow_ending_s
+
+    @property
+    def restart_s(self) -> float:
+        """Return what the restart of a node adds to an outage. In a quick system, `turn_s` already includes that."""
+        if not self.is_slow:
+            return 0.0
+        measured_s = [times.restart_s for _, times in self._timed_runs if times.restart_s]
+        # One node has the cores to itself, so it starts sooner than a cluster.
+        return statistics.median(measured_s or [self.start_s(self._space.nodes[0]) / 2])
+
+    def _restart_s_of(self, fault: str) -> float:
+        does = does_of(fault)
+        return self.restart_s if does.restarts and does.harms else 0.0
+
+    @property
+    def _failover_s(self) -> float:
+        measured_s = [times.failover_s for _, times in self._timed_runs if times.failover_s]
+        return statistics.median_low(measured_s or [0.0])
+
+    @property
+    def fault_stretch(self) -> float:
+        """Return how many times as long as usual a fault must last, so that a failover fits into it.
+
+        A run whose faults end too soon is vacuous. If most runs were, each of them lengthens the faults.
+        """
+        if self._space.system.options.failover_s is None:
+            return 1.0
+        runs = [
+            outcome for outcome, _ in self._timed_runs if outcome.faults and outcome.attempt.mix.nodes > 1
+        ]
+        usual_runs = [run for run in runs if run.attempt.mix.stretch == 1]
+        if 2 * sum(run.ending == "vacuous" for run in usual_runs) <= len(usual_runs):
+            return 1.0
+        return min(_MAX_FAULT_STRETCH, 1.0 + sum(run.ending == "vacuous" for run in runs))
+
+    @property
+    def why_too_large(self) -> str:
+        """Return why the hunt cannot afford its optional cluster of five nodes, or "" if nothing speaks against it."""
+        if not any(map(self._space.is_optional, self._space.nodes)):
+            return ""
+        memory_shares = [
+            outcome.memory_share * LARGE_CLUSTER / outcome.attempt.mix.nodes
+            for outcome, _ in self._timed_runs
+            if outcome.attempt.mix.nodes > 1
+        ]
+        if max(memory_shares, default=0) > _MAX_MEMORY_SHARE:
+            return f"they would need about {max(memory_shares):.0%} of the free memory; to insist, give --nodes=5"
+        start_s = self.start_s(LARGE_CLUSTER)
+        if start_s > _MAX_START_SHARE * self._space.options.time_s:
+            return f"they would need about {start_s:.0f} s to start; raise --time-limit, or give --nodes=5"
+        return ""
 
     def max_load_s(self, nodes: int, max_s: float) -> float:
         """Return the longest load, in seconds, allowed for a run that injects its faults one after another."""
@@ -86,10 +211,14 @@ class Costs:
         """Return how many seconds one simple outage usually takes in a run that injects faults back to back."""
         fixed_s, per_pace_s = TURN_S
         first_guess_s = fixed_s + per_pace_s * self._space.system.pace
-        return statistics.median([first_guess_s, *self._turns_s[nodes]])
+        measured_s = self._turns_s.get(nodes, [])
+        if nodes > 1:
+            first_guess_s = max(self.fault_stretch * first_guess_s, fixed_s + self._failover_s)
+            measured_s = measured_s or self._turns_s.get(self._space.nodes[0], [])
+        return statistics.median([first_guess_s, *measured_s])
 
     def cost_s(self, fault: str, nodes: int) -> float:
-        return self.turn_s(nodes) * self.cost(fault, nodes)
+        return self.turn_s(nodes) * self.cost(fault, nodes) + self._restart_s_of(fault)
 
     def cost(self, fault: str, nodes: int) -> float:
         """Return how long one injection of a fault takes, as a multiple of the time for a simple outage."""

@@ -19,6 +19,7 @@ from crosswind.harness.hunt.planner.tally import (
     family_of,
 )
 from crosswind.harness.hunt.planner.weights import (
+    FIVE_NODES,
     ONE_NODE,
     best_with_jitter,
     fault_weight,
@@ -102,7 +103,7 @@ def _depth_score(tally: Tally, fault: str, nodes: int) -> float:
     """
     family = family_of(fault)
     if nodes > 1:
-        nodes_factor = 1.0
+        nodes_factor = FIVE_NODES if tally.space.is_optional(nodes) else 1.0
     elif family == CRASH_POINT and tally.space.system.has_replicas:
         nodes_factor = ONE_NODE_AT_POINTS
     else:
@@ -125,6 +126,8 @@ def deep_length_s(tally: Tally, rng: Random, fault: str, nodes: int, max_s: floa
         wanted_s = min(tally.costs.run_budget_s, factor * USUAL_S)
         if nodes > 1:
             # Leave room for five faults, however slowly the system fails over.
-            wanted_s = max(wanted_s, factor * stretch * 5 * tally.costs.turn_s(nodes))
+            wanted_s = max(
+                wanted_s, factor * stretch * 5 * max(tally.costs.turn_s(nodes), tally.costs.restart_s)
+            )
     wanted_s = max(wanted_s, tally.costs.worthwhile_s / 2)
     return floor_to_tenths(min(max_s, 2 * tally.costs.run_budget_s, wanted_s))

@@ -1,13 +1,21 @@
-"""Plans the first runs of a hunt, which are the same for every seed."""
+"""Plans the first runs of a hunt, whose kinds of fault are the same for every seed.
+
+Partitions come first, and then kills, because these two find most of the published bugs of replicated systems. Each has
+a run of its own, so that it comes several times, and so that a finding needs no shrinking to get its name.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
 
+from msgspec.structs import replace
+
 from crosswind.harness.defaults import AUTO_RATE
 from crosswind.harness.hunt.planner.costs import (
+    CALM_S,
     SHORTEST_S,
+    floor_to_tenths,
 )
 from crosswind.harness.hunt.planner.deep import (
     deep_length_s,
@@ -18,14 +26,108 @@ from crosswind.harness.hunt.planner.tally import (
 )
 from crosswind.harness.hunt.planner.workloads import (
     CLIENTS,
+    SLOW_CLIENTS,
     choose_workloads,
 )
+from crosswind.harness.hunt.space import LARGE_CLUSTER
+from crosswind.nemesis.network.partition import Partition
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import (
     Mix,
 )
 from crosswind.reports.hunt.names import NO_FAULT
+
+# An opening run has time for one fault for each node, and for this many more. Longer ones delay all other faults.
+_SPARE_TURNS = 0.5
+# It takes at most this share of the hunt, so that there is time to repeat what it finds.
+_OPENING_SHARE = 1 / 5
+# On a slow system it lasts at least this long, if its share allows, because another start would cost more.
+_SLOW_OPENING_S = 40.0
+
+
+def partitions_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
+    """Return a run of partitions alone, on the usual or each named node count. Return None if the hunt has had it."""
+    node_counts = tally.space.nodes if tally.space.options.nodes else tally.space.nodes[:1]
+    for nodes in node_counts:
+        if mix := _opening_mix(tally, rng, (Partition.name, nodes), candidates, max_s):
+            return mix
+    return None
+
+
+def kills_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
+    """Return a run of kills alone, or None if the hunt has had it."""
+    return _opening_mix(tally, rng, (Kill.name, tally.space.nodes[0]), candidates, max_s)
+
+
+def five_nodes_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
+    """Return a run of the partitions that need five nodes, or None if the hunt has had it."""
+    return _opening_mix(tally, rng, (Partition.name, LARGE_CLUSTER), candidates, max_s)
+
+
+def partitions_after_slow_start(tally: Tally, first_mix: Mix, max_s: float) -> Mix | None:
+    """Return the run of partitions that takes over the cluster of the hunt's first run, or None if there is none."""
+    mix = Mix(first_mix.workload, (Partition.name,), first_mix.nodes, first_mix.seed)
+    if not tally.space.allows(mix) or not _is_due(tally, (Partition.name, mix.nodes)):
+        return None
+    faults_s = _length_s(tally, (Partition.name, mix.nodes), max_s, is_slow=True)
+    return replace(
+        mix,
+        time_limit_s=CALM_S + faults_s,
+        rate=AUTO_RATE,
+        concurrency=SLOW_CLIENTS,
+        back_to_back=True,
+        sql_variations=first_mix.sql_variations,
+    )
+
+
+def openings_begun(tally: Tally) -> int:
+    """Count the runs of partitions and of kills that have opened the hunt."""
+    if not tally.space.system.has_replicas:
+        return 0
+    nodes = tally.space.nodes[0]
+    openings = {(Partition.name, nodes), (Kill.name, nodes), (Partition.name, LARGE_CLUSTER)}
+    return sum(tally.deep_runs[fault, count] > 0 for fault, count in openings if count > 1)
+
+
+def may_open(tally: Tally) -> bool:
+    """Tell whether an opening run may start. What the user has named goes first, and shards have their own opening."""
+    has_named_work = tally.has_untried_requested_fault or tally.pair_chooser.has_asked_due
+    return tally.space.system.has_replicas and not has_named_work
+
+
+def _opening_mix(
+    tally: Tally, rng: Random, candidate: Candidate, candidates: Sequence[Candidate], max_s: float
+) -> Mix | None:
+    if candidate not in candidates or not _is_due(tally, candidate) or max_s < SHORTEST_S:
+        return None
+    fault, nodes = candidate
+    return Mix(
+        workload=choose_workloads(tally, rng, [fault], nodes),
+        nemeses=(fault,),
+        nodes=nodes,
+        seed=rng.randrange(1, 1_000_000),
+        time_limit_s=_length_s(tally, candidate, max_s, is_slow=tally.costs.is_slow),
+        rate=AUTO_RATE,
+        concurrency=CLIENTS,
+        back_to_back=True,
+    )
+
+
+def _is_due(tally: Tally, candidate: Candidate) -> bool:
+    """Tell whether a fault still needs its opening run. It gets a second one if its faults were too short."""
+    fault, nodes = candidate
+    was_too_short = tally.is_due(fault) and tally.costs.fault_stretch > 1
+    max_runs = 2 if was_too_short else 1
+    return nodes > 1 and tally.deep_runs[candidate] < max_runs and not tally.is_masking(fault)
+
+
+def _length_s(tally: Tally, candidate: Candidate, max_s: float, *, is_slow: bool) -> float:
+    fault, nodes = candidate
+    turn_s = tally.costs.cost_s(fault, nodes)
+    wanted_s = max((nodes + _SPARE_TURNS) * turn_s, _SLOW_OPENING_S if is_slow else SHORTEST_S)
+    allowed_s = max(_OPENING_SHARE * tally.space.options.time_s, 2 * turn_s, SHORTEST_S)
+    return floor_to_tenths(min(wanted_s, allowed_s, max_s))
 
 
 def restart_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:

@@ -13,7 +13,14 @@ from crosswind.harness.hunt.planner.broad import broad_mix, is_last_call
 from crosswind.harness.hunt.planner.deep import (
     deep_mix,
 )
-from crosswind.harness.hunt.planner.opening import restart_mix
+from crosswind.harness.hunt.planner.opening import (
+    five_nodes_mix,
+    kills_mix,
+    may_open,
+    openings_begun,
+    partitions_mix,
+    restart_mix,
+)
 from crosswind.harness.hunt.planner.pairs import pairs_mix
 from crosswind.harness.hunt.planner.shapes import (
     keys_are_due,
@@ -66,6 +73,20 @@ class Policy(NamedTuple):
 
 def _always(now: Situation) -> bool:
     return True
+
+
+def _may_open(now: Situation) -> bool:
+    return may_open(now.tally)
+
+
+def _is_turn_of_five_nodes(now: Situation) -> bool:
+    """Tell whether five nodes are next. A quick system first gets two broad runs, which try most faults."""
+    tally = now.tally
+    if not may_open(tally):
+        return False
+    if tally.costs.is_slow or not now.due_faults:
+        return True
+    return tally.runs_begun("broad") >= 2 and not is_last_call(tally, now.candidates, now.max_s)
 
 
 def _named_fault_needs_own_run(now: Situation) -> bool:
@@ -136,13 +157,15 @@ def _run_counts(tally: Tally) -> dict[str, int]:
     if tally.space.is_sharded and run_counts["pairs"]:
         # The first run on shards had only one pair, so it does not count.
         run_counts["pairs"] -= 1
-    # Runs without faults are short, and a deep run that has found something earns another.
+    # Opening runs and runs without faults are short, and a deep run that has found something earns another.
     deep_runs = sum(runs for (fault, _), runs in tally.deep_runs.items() if fault != NO_FAULT)
-    run_counts["deep"] = deep_runs - tally.deep_finds
+    run_counts["deep"] = deep_runs - openings_begun(tally) - tally.deep_finds
     return run_counts
 
 
 POLICIES = (
+    Policy(_may_open, (partitions_mix, kills_mix), varies_load=False),
+    Policy(_is_turn_of_five_nodes, (five_nodes_mix,), varies_load=False),
     Policy(_always, (restart_mix,), varies_load=False),
     Policy(_named_fault_needs_own_run, (deep_mix,)),
     Policy(_named_pair_is_due, (pairs_mix, broad_mix, deep_mix)),

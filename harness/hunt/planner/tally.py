@@ -77,14 +77,24 @@ class Tally:
     def count(self, mix: Mix) -> None:
         """Note that a run with this mix has begun."""
         self.running_mixes.append(mix)
-        self.runs_by_type[type_of(mix), mix.nodes] += 1
-        if type_of(mix) == "deep":
-            self.deep_runs[mix.nemeses[0], mix.nodes] += 1
-        self.uses.update([*mix.workloads, *single_faults(mix), *mix.shapes])
-        self.combination_runs.update(
-            (workload, fault, mix.nodes) for workload in mix.workloads for fault in mix.nemeses
-        )
+        self._add_runs(mix, 1)
         self.pair_chooser.count(mix)
+
+    def replace(self, planned: Mix, actual: Mix) -> None:
+        """Note that a run without faults has followed another mix than was planned."""
+        self.running_mixes.remove(planned)
+        self._add_runs(planned, -1)
+        self.count(actual)
+
+    def _add_runs(self, mix: Mix, runs: int) -> None:
+        self.runs_by_type[type_of(mix), mix.nodes] += runs
+        if type_of(mix) == "deep":
+            self.deep_runs[mix.nemeses[0], mix.nodes] += runs
+        for name in (*mix.workloads, *single_faults(mix), *mix.shapes):
+            self.uses[name] += runs
+        for workload in mix.workloads:
+            for fault in mix.nemeses:
+                self.combination_runs[workload, fault, mix.nodes] += runs
 
     def learn(self, outcome: Outcome) -> None:
         """Update the weights of later choices from the outcome of a run.
@@ -96,6 +106,7 @@ class Tally:
         is_drawn = (
             mix in self.running_mixes and outcome.attempt.purpose == "search" and not outcome.attempt.rechecks
         )
+        self.costs.learn(outcome, is_drawn=is_drawn)
         if is_drawn:
             self.running_mixes.remove(mix)
             self._learn_from_drawn(outcome)
@@ -152,7 +163,6 @@ class Tally:
         if not outcome.stall_s and not mix.turns:
             self._count_faults_without_effect(outcome)
         self._count_inconclusive(outcome)
-        self.costs.learn(outcome)
 
         # A deep run with an unknown verdict gets a second chance: the first such run does not count as a try.
         candidate = mix.nemeses[0], mix.nodes

@@ -27,6 +27,8 @@ USUAL = 3.0
 OWN = 8.0
 # The factor for the weight of a run on a single node. It counts twice for faults that expect other nodes to take over.
 ONE_NODE = 0.4
+# The factor for five nodes, unless the user has named them. They cost more, and most bugs also show on three.
+FIVE_NODES = 0.4
 # Each failure multiplies the weight of its cause: a crash point that can be avoided, a fault, or a workload alone.
 # A fault without effect, such as a crash point in a system without files, counts as one that failed.
 FAILED_POINT = 0.7
@@ -71,6 +73,8 @@ def choose_nodes(tally: Tally, rng: Random, run_type: str, counts: Iterable[int]
     scores = {}
     for nodes in counts:
         weight = ONE_NODE**2 if nodes == 1 else 1
+        if tally.space.is_optional(nodes):
+            weight = FIVE_NODES
         scores[nodes] = weight / (1 + tally.runs_by_type[run_type, nodes])
     used_counts = {nodes for (_, nodes), runs in tally.runs_by_type.items() if runs > 0}
     unused_counts = set(tally.space.options.nodes) - used_counts

@@ -36,6 +36,8 @@ SUITED = {
     "clock": {"register": 2},
 }
 CLIENTS = 24
+# A slow system is short of CPU. More clients would add only timeouts, and the cost of connecting again after each.
+SLOW_CLIENTS = 12
 # A workload's score halves after this many runs with any faults.
 _RUNS_TO_HALVE_SCORE = 6
 

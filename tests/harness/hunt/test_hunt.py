@@ -71,7 +71,7 @@ def answer(model, job):
     return outcome
 
 
-def hunted(model, earlier=(), **given):
+def hunted(model, earlier=(), answer=answer, **given):
     """Return the summary of a hunt that makes one run at a time."""
     options = Options(**{"system": STORE, "seed": 1, **given})
     now = [0.0]
@@ -126,14 +126,14 @@ def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
         "bit-rot",
         "wipe",
     ]
-    calm, *later = mixes(summary)
-    early = [mix for mix in later[:7] if not mix.turns and "many keys" not in mix.shapes]
+    calm, _, _, *later = mixes(summary)
+    early = [mix for mix in mixes(summary)[1:11] if not mix.turns and "many keys" not in mix.shapes]
     assert calm.nemeses == ("none",)
     assert later[2].turns
-    assert summary.outcomes[2].at_s < 60
+    assert summary.outcomes[4].at_s < 75
     assert {it for mix in early for it in mix.nemeses} == summary.tried["faults"].keys() - {"none"}
     assert {it for mix in early for it in mix.workloads} == summary.tried["workloads"].keys()
-    assert {it for mix in (calm, *later[:7]) for it in mix.shapes} == {"hot key", "quiet time", "many keys"}
+    assert {it for mix in (calm, *later[:8]) for it in mix.shapes} == {"hot key", "quiet time", "many keys"}
     deep = [mix for mix in later if not mix.takes_turns]
     assert {(("crash-point-kill",), 1), (("crash-point-power",), 1)} <= {
         (it.nemeses, it.nodes) for it in deep
@@ -210,16 +210,16 @@ def test_with_all_the_search_goes_on_and_avoids_what_failed(seed):
 
 
 def test_a_fault_that_shrinking_has_cleared_joins_broad_runs_again():
-    summary = hunted(broken_by(partition="stale-read"), all=True, without=("pairs",), time_s=1200)
+    summary = hunted(broken_by(rotate="stale-read"), all=True, without=("pairs",), time_s=1200)
     first, blamed = next(
         (case.first, step["nemesis"])
         for case in summary.findings[0].cases
         for step in case.first.failure.schedule
-        if step["number"] == case.first.failure.blamed and step["nemesis"] != "partition"
+        if step["number"] == case.first.failure.blamed and step["nemesis"] != "rotate"
     )
     later = mixes(summary)[mixes(summary).index(first.attempt.mix) + 1 :]
     assert any(blamed in it.nemeses for it in later if len(it.nemeses) > 3)
-    assert not any("partition" in it.nemeses[1:] for it in later[-5:])
+    assert not any("rotate" in it.nemeses[1:] for it in later[-5:])
 
 
 @pytest.mark.parametrize("ending", ["vacuous", "unknown"])
@@ -280,7 +280,7 @@ def test_own_parts_join_and_unpromised_ones_do_not():
     )
     space = Space(Options("promises.py", 1))
     assert "promises.py:Flood" in space.faults
-    assert space.nodes == [3]
+    assert space.nodes == [3, 5]
     assert set(space.left_out) == {"power-off", "crash-point-power", "queue", "nodes=1", "bit-rot", "wipe"}
     assert list(
         Space(Options("promises.py", 1, include=("power-off", "queue", "bit-rot", "wipe"))).left_out
@@ -369,7 +369,7 @@ def test_only_transactions_get_the_consistency_model():
 @pytest.mark.slow
 def test_short_hunts_begin_with_other_faults_and_reach_every_kind_between_them():
     summaries = [hunted(correct, seed=seed, time_s=90) for seed in range(10)]
-    assert len({frozenset(mixes(it)[1].nemeses) for it in summaries}) > 5
+    assert len({frozenset(mixes(it)[4].nemeses) for it in summaries}) > 5
     assert len({next(mix.turns[0] for mix in mixes(it) if mix.turns) for it in summaries}) > 3
     tried = {
         entry.case for summary in summaries for entry in summary.entries("kinds of fault") if entry.tried
@@ -427,7 +427,7 @@ def test_a_named_pair_must_be_proven_and_an_unwanted_one_is_not_drawn():
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_untried_kinds_get_the_last_runs(seed):
-    summary = hunted(correct, time_s=120, seed=seed)
+    summary = hunted(correct, time_s=135, seed=seed)
     assert any(mix.turns for mix in mixes(summary))
     assert not [it for it in summary.entries("kinds of fault") if it.reason == "not drawn yet"]
 
@@ -474,7 +474,7 @@ def test_a_named_fault_that_was_never_drawn_prevents_a_pass():
 
 @pytest.mark.parametrize("fault", ["wipe", "bit-rot"])
 def test_an_included_fault_with_lasting_damage_gets_an_early_run_of_its_own(fault):
-    summary = hunted(correct, include=(fault,), time_s=45)
+    summary = hunted(correct, include=(fault,), time_s=60)
     assert mixes(summary)[1].nemeses == (fault,)
     assert mixes(summary)[1].time_limit_s <= 10
     assert summary.conclusion[0] == "yes"
@@ -487,7 +487,7 @@ def test_a_single_node_is_restarted_early_under_a_workload_that_deletes(seed):
         "from tests.systems.stores.described import Led\n"
         "class Mine(Led):\n class Client(Led.Client):\n  def delete(self, key): ...\n"
     )
-    mix = mixes(hunted(correct, system="deletes.py", seed=seed, time_s=45))[2]
+    mix = mixes(hunted(correct, system="deletes.py", seed=seed, time_s=45))[3]
     assert (mix.nemeses, mix.nodes, mix.workloads[0], mix.shapes) == (("kill",), 1, "register", ())
 
 

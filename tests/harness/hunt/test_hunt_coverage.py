@@ -75,7 +75,7 @@ def test_the_numbers_add_up_whatever_is_filtered_or_lost(seed):
         units.PAIRS: len({pair[:2] for pairs in space.pairs.values() for pair in pairs}),
         units.WORKLOADS: len(WORKLOADS),
         units.FAULTS: len(NEMESES) - 1,
-        units.NODES: len({1, 3, *options.nodes}),
+        units.NODES: len({1, 3, 5, *options.nodes}),
         units.SHAPES: 6,
         units.COMBINATIONS: len(space.workloads) * len(space.alone),
         units.POINTS: min(7, len(outcomes)),
@@ -108,7 +108,7 @@ def test_a_fault_that_was_only_drawn_is_not_tried(ending):
         return "partition" in attempt.mix.nemeses and Outcome(attempt, ending, faults=1)
 
     # With much time left, a run that was cut short would count as one that hangs.
-    summary = hunted(model, time_s=200 if ending == "cut" else 400)
+    summary = hunted(model, time_s=150 if ending == "cut" else 400)
     assert summary.tried["faults"]["partition"]
     assert summary.conclusion[0] == "yes"
     assert "partition" in cases(summary.account, units.FAULTS, tried=False)

@@ -11,7 +11,7 @@ from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.search.executors import threads
 from crosswind.reports.hunt.journal import Attempt, Mix, Options
 from crosswind.reports.stored.record import RecordError, RunDirectory
-from tests.systems.stores import aborting
+from tests.systems.stores import aborting, slow
 
 pytestmark = pytest.mark.slow
 
@@ -119,3 +119,30 @@ def test_a_pass_that_cannot_be_saved_is_an_error(monkeypatch):
     monkeypatch.setattr(RunDirectory, "write_report", refuse)
     with pytest.raises(RecordError, match=r"^no space$"):
         crosswind.run(aborting.Setsid, "set", "none", nodes=1, time_limit_s=3, network="proxies")
+
+
+def outcome_within(store, mix, within_s, **settings):
+    options = Options(f"{slow.__file__}:{store}", 1, network="proxies")
+    sources = Sources(str(Path(__file__).parents[3]))
+    task = Job(Attempt(1, mix), options, sources, [], within_s, "", None, among_hosts=False, **settings)
+    with threads(1) as (executor, _):
+        return executor.submit(carry_out, task).result().outcome
+
+
+@pytest.mark.long
+def test_a_load_that_is_too_long_ends_in_time_for_the_verdict():
+    mix = Mix("set", ("partition",), 3, time_limit_s=3600, back_to_back=True)
+    outcome = outcome_within("Majority", mix, 70, ending_s=45)
+    assert outcome.ending == "yes", outcome.why
+    assert outcome.times.failover_s > 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("store", "is_doubted"), [("LosesAndNeverSettles", True), ("LosesAndSettles", False)]
+)
+def test_a_loss_is_doubted_only_if_the_store_had_no_time_to_settle(store, is_doubted):
+    outcome = outcome_within(store, Mix("set", ("none",), 3), 70)
+    assert outcome.failure.kind == "lost-element"
+    assert outcome.read_early == is_doubted
+    assert outcome.doubted == is_doubted
