@@ -158,6 +158,9 @@ class Hunt:
         within_s = min(self._left_s, self._timeout_s(attempt))
         schedule_path = os.path.relpath(self._journal.directory / _directory_name(attempt) / AGAIN)
         plan = plan_of(options, attempt.mix, fail_fast=True)
+        ending_s = self._chooser.costs.ending_s
+        if attempt.of is not None:
+            ending_s = min(ending_s, self._follow_up_overhead_s)
         return Job(
             attempt=attempt,
             options=options,
@@ -167,7 +170,7 @@ class Hunt:
             command=pasteable(plan.command_with(schedule_path)),
             start_s=self._start_s(attempt),
             among_hosts=plan.network == HOSTS,
-            ending_s=self._chooser.costs.ending_s + attempt.mix.quiet_s,
+            ending_s=ending_s + attempt.mix.quiet_s,
             restart_s=self._chooser.costs.restart_s,
             overtime_s=min(JUDGED_WITHIN_S, self._left_s - within_s + self._overtime_s),
         )
@@ -312,6 +315,14 @@ class Hunt:
         overheads_s = (max(0.0, outcome.took_s - _planned_s(outcome.attempt.mix)) for outcome in passed_runs)
         return sorted(overheads_s) or [0.0]
 
+    @property
+    def _follow_up_overhead_s(self) -> float:
+        """Return the overhead of a repeat. In a slow system, the failing runs have shown how long that takes."""
+        failed_times = [outcome.times for outcome in self.outcomes if outcome.failure and outcome.times]
+        if not failed_times or not self._chooser.costs.is_slow:
+            return self._overhead_s
+        return min(self._overhead_s, max(times.start_s + times.ending_s for times in failed_times))
+
     def _timeout_s(self, attempt: Attempt) -> float:
         """Return the time after which a run counts as hanging, since its own deadlines would have ended it by then."""
         system = self._space.system
@@ -436,7 +447,7 @@ class Hunt:
             return None
 
         # Add up the time of all runs, and that of the follow-ups among them. An active run counts with its estimate.
-        overhead_s = self._overhead_s
+        overhead_s = self._follow_up_overhead_s
         costs_s = [(outcome.attempt, outcome.took_s) for outcome in self.outcomes]
         costs_s += [(attempt, _planned_s(attempt.mix) + overhead_s) for attempt in self.running.values()]
         follow_ups_s = sum(cost_s for attempt, cost_s in costs_s if attempt.of)

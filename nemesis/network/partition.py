@@ -164,7 +164,7 @@ def classic_targets(nodes: int, capabilities: Collection[str], *, has_leader: bo
     """Return the partitions to try first on a cluster of this size. They are those of Jepsen's analyses."""
     isolate = "isolate-leader" if has_leader else "isolate-random"
     if nodes >= MIN_NODES and "split" in capabilities:
-        return isolate, "bridge", "ring", "halves"
+        return "halves", "bridge", "ring", isolate
     return isolate, "isolate-random", isolate
 
 

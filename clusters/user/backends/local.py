@@ -49,7 +49,7 @@ class SystemCluster(Members, Versions, HasPoints):
 
     name = "local"
     delay_s = DELAY_S
-    capabilities = Members.capabilities | {"reset", "lose-reply", "close", "delay-request", "points"}
+    capabilities = Members.capabilities | {"split", "reset", "lose-reply", "close", "delay-request", "points"}
 
     def __init__(
         self,

@@ -38,8 +38,10 @@ from crosswind.reports.hunt.journal import (
 )
 from crosswind.reports.hunt.names import NO_FAULT
 
-# An opening run has time for one fault for each node, and for this many more. Longer ones delay all other faults.
-_SPARE_TURNS = 0.5
+# An opening run has time for so many plain outages. A longer one would delay all other faults.
+_OPENING_TURNS = 3.5
+# On five nodes it needs more, because a bridge or a ring waits in vain for a new leader.
+_FIVE_NODES_TURNS = 8
 # It takes at most this share of the hunt, so that there is time to repeat what it finds.
 _OPENING_SHARE = 1 / 5
 # On a slow system it lasts at least this long, if its share allows, because another start would cost more.
@@ -125,7 +127,8 @@ def _is_due(tally: Tally, candidate: Candidate) -> bool:
 def _length_s(tally: Tally, candidate: Candidate, max_s: float, *, is_slow: bool) -> float:
     fault, nodes = candidate
     turn_s = tally.costs.cost_s(fault, nodes)
-    wanted_s = max((nodes + _SPARE_TURNS) * turn_s, _SLOW_OPENING_S if is_slow else SHORTEST_S)
+    turns = _FIVE_NODES_TURNS if nodes >= LARGE_CLUSTER else _OPENING_TURNS
+    wanted_s = max(turns * turn_s, _SLOW_OPENING_S if is_slow else SHORTEST_S)
     allowed_s = max(_OPENING_SHARE * tally.space.options.time_s, 2 * turn_s, SHORTEST_S)
     return floor_to_tenths(min(wanted_s, allowed_s, max_s))
 
