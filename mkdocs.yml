@@ -138,6 +138,7 @@ nav:
   - Benchmarks: docs/benchmarks/README.md
   - Internals:
       - docs/internals/searches.md
+      - docs/internals/hunts.md
       - docs/internals/controls.md
       - docs/internals/network-faults.md
       - docs/internals/scheduler.md
