@@ -53,6 +53,7 @@ _WITH_FILES = (LocalCluster, DockerCluster, SystemCluster, ComposeCluster)
 
 CLAIMS = (
     Claim[_CutsSilently]("cut cut-messages", *_ALL),
+    Claim[_CutsSilently]("split", SystemCluster),
     Claim[nemesis.CanCut]("refuse split cut-clients", *_WITH_SHAPER),
     Claim[nemesis.CanReset]("reset", SystemCluster, ComposeCluster),
     Claim[nemesis.CanLoseReplies]("lose-reply", SystemCluster, ComposeCluster),

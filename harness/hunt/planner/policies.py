@@ -10,6 +10,7 @@ from random import Random
 from typing import NamedTuple
 
 from crosswind.harness.hunt.planner.broad import broad_mix, is_last_call
+from crosswind.harness.hunt.planner.costs import USUAL_S
 from crosswind.harness.hunt.planner.deep import (
     deep_mix,
 )
@@ -86,7 +87,9 @@ def _is_turn_of_five_nodes(now: Situation) -> bool:
         return False
     if tally.costs.is_slow or not now.due_faults:
         return True
-    return tally.runs_begun("broad") >= 2 and not is_last_call(tally, now.candidates, now.max_s)
+    # The untried faults must still get a run afterwards.
+    has_spare_time = now.max_s >= 4 * USUAL_S and not is_last_call(tally, now.candidates, now.max_s)
+    return tally.runs_begun("broad") >= 2 and has_spare_time
 
 
 def _named_fault_needs_own_run(now: Situation) -> bool:
@@ -114,7 +117,10 @@ def _all_faults_are_tried(now: Situation) -> bool:
 
 def _untried_faults_need_the_rest(now: Situation) -> bool:
     """Tell whether only broad runs can still try every fault in time. One pair run must then be enough."""
-    return is_last_call(now.tally, now.candidates, now.max_s) and _run_counts(now.tally)["pairs"] > 0
+    tally = now.tally
+    is_last_run = now.max_s < tally.costs.max_load_s(tally.space.nodes[0], now.max_s) + USUAL_S
+    is_urgent = is_last_run or is_last_call(tally, now.candidates, now.max_s)
+    return is_urgent and _run_counts(tally)["pairs"] > 0
 
 
 def _deep_runs_are_behind(now: Situation) -> bool:

@@ -427,7 +427,7 @@ def test_a_named_pair_must_be_proven_and_an_unwanted_one_is_not_drawn():
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_untried_kinds_get_the_last_runs(seed):
-    summary = hunted(correct, time_s=135, seed=seed)
+    summary = hunted(correct, time_s=120, seed=seed)
     assert any(mix.turns for mix in mixes(summary))
     assert not [it for it in summary.entries("kinds of fault") if it.reason == "not drawn yet"]
 
