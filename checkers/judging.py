@@ -255,6 +255,7 @@ def _judge_in_given_order(model_judge: Judge, history: History, request: Request
         hint = unused_fields(history)
         if hint:
             warnings.append(hint)
+    warnings += history.facts.get("field_warnings", ())
 
     evidence = dict(verdict.evidence)
     if fault_figures:

@@ -217,3 +217,4 @@ class RunFacts(TypedDict, total=False):
     lines_back: LinesBack
     skipped_lines: Any
     unused_fields: list[str]
+    field_warnings: list[str]

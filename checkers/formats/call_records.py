@@ -37,6 +37,8 @@ _KNOWN_FIELDS = frozenset(
     {*_INPUT_FIELDS, *_OUTPUT_FIELDS, "call", "return", "input", "node", "index", "time"}
 )
 _STATUS = {"ok": "ok", "success": "ok", "fail": "fail", "info": "info", "unknown": "info", "timeout": "info"}
+# At most this many unknown fields are examined and named, since each costs a pass over the records.
+_MAX_UNREAD_FIELDS = 10
 # Operations without an argument. Go writes a zero value in its place.
 _QUERIES = frozenset({"read", "get", "dequeue", "pop", "drain", "generate"})
 # Operations whose output says only that they happened.
@@ -86,6 +88,50 @@ def op_maps_of(
     ops.sort(key=time_with_invocations_first)
     # A process can have only one open operation, whereas the operations of a Porcupine client may overlap.
     return list(_one_at_a_time(ops))
+
+
+def check_unread_fields(records: list[tuple[int, Any]], locate: Callable[[int], str]) -> list[str]:
+    """Return a warning for each unknown field, if the records lack a key or a status that it might hold.
+
+    Without a status, a failed write counts as done. So raise HistoryError if such a field plainly holds outcomes.
+    """
+    names_in_file: set[Any] = set()
+    for _, record in records:
+        names_in_file.update(record)
+    # {name in the file: our name}
+    our_names = {name: next(iter(_canonical_fields({name: None}))) for name in names_in_file}
+    unread_names = sorted((name for name in our_names if our_names[name] not in _KNOWN_FIELDS), key=str)
+    del unread_names[_MAX_UNREAD_FIELDS:]
+    missing = [field for field in ("key", "status") if field not in our_names.values()]
+    if not missing:
+        return []
+
+    # These fields can give the outcome too.
+    has_outcomes = not {"status", "type", "ok", "unknown", "error"}.isdisjoint(our_names.values())
+    if not has_outcomes:
+        for name in unread_names:
+            _refuse_outcomes_in(name, records, locate)
+
+    advice = f"if it holds the {' or the '.join(missing)}, give it that name"
+    return [f"the field `{name!s:.40}` was not read: {advice}" for name in unread_names]
+
+
+def _refuse_outcomes_in(name: Any, records: Records, locate: Callable[[int], str]) -> None:
+    """Raise HistoryError if a field holds only outcomes, and different ones. "info" alone may be a log's level."""
+    # {outcome: the number of the first record that has it}
+    first_numbers: dict[str, int] = {}
+    for number, record in records:
+        if record.get(name) is None:
+            continue
+        outcome = _STATUS.get(plain(record[name]))
+        if outcome is None:
+            return
+        first_numbers.setdefault(outcome, number)
+    if len(first_numbers) > 1:
+        raise HistoryError(
+            f"{locate(min(first_numbers.values()))}: the unknown field {shown(name)} seems to hold the outcomes;"
+            " rename it to `status`, or remove it"
+        )
 
 
 def _canonical_fields(record: dict[Any, Any]) -> dict[str, Any]:

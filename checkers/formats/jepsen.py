@@ -11,6 +11,7 @@ Jepsen's clients may omit a read's value, so a successful read of nil gives no i
 - facts["faults"]: the start and end of each fault (nemesis.py).
 - facts["final_reads"]["ops"]: the invocations of the reads that are marked `:final?`.
 - facts["unused_fields"]: the unknown fields of completions that have no value.
+- facts["field_warnings"]: warnings about unknown fields that may hold the keys or the outcomes.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from crosswind.checkers.formats.bulk import TYPES, collector_paused
-from crosswind.checkers.formats.call_records import SPARE, is_call_record, op_maps_of
+from crosswind.checkers.formats.call_records import SPARE, check_unread_fields, is_call_record, op_maps_of
 from crosswind.checkers.formats.edn import Edn, place
 from crosswind.checkers.formats.json_text import expect_shallow, parse, parse_file
 from crosswind.checkers.formats.nemesis import NemesisOp, faults
@@ -142,7 +143,9 @@ def history_of(
         # `op_maps_of` fills this set with the unknown fields of records that have no value. The user is told about
         # them, because the value may be in one of these fields.
         unused: set[str] = set()
-        numbered_ops = op_maps_of(all_records, locate, unused)
+        call_records = list(all_records)
+        numbered_ops = op_maps_of(call_records, locate, unused)
+        field_warnings = check_unread_fields(call_records, locate)
 
         def locate_op(position: int) -> str:
             number, _ = numbered_ops[position]
@@ -151,6 +154,8 @@ def history_of(
         history = _history(columns_of(op for _, op in numbered_ops), locate_op, nil_reads=None, order=None)
         if unused:
             history.facts["unused_fields"] = sorted(unused)
+        if field_warnings:
+            history.facts["field_warnings"] = field_warnings
         return history.unpacked()
 
 
