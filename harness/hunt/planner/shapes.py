@@ -121,6 +121,8 @@ def keys_are_due(tally: Tally, max_s: float) -> bool:
 
     Such a run needs extra time, since writing and reading the keys takes as long as the load itself.
     """
+    if tally.costs.is_slow and max_s < KEYS_LAST_S:
+        return False  # A slow system could not write and read all the keys in this time.
     next_due_run = MANY_KEYS_EVERY * (1 + tally.uses[MANY_KEYS])
     is_due = tally.is_due(MANY_KEYS) or tally.runs_by_type.total() >= next_due_run
     usable = (workload for workload in tally.space.workloads if workload not in tally.space.left_out)
