@@ -43,7 +43,8 @@ OUTAGE_SHARE = 0.8
 def broad_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
     """Return a run that injects many kinds of fault one after another, or None if no two can share a run."""
     mixable = tally.mixable(candidates)
-    is_last_chance_for_keys = keys_are_due(tally, max_s) and max_s < KEYS_LAST_S
+    # The first broad run is never given up for many keys, however late it comes.
+    is_last_chance_for_keys = tally.has_calibrated and keys_are_due(tally, max_s) and max_s < KEYS_LAST_S
     # If the untried faults need the remaining time too, they come first.
     if is_last_chance_for_keys and not is_last_call(tally, candidates, max_s):
         # The run with many keys must start now or never. `_with_many_keys` accepts only a run whose faults were
