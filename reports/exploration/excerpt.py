@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.finding import Rule
 from crosswind.reports.exploration.result import DISK, Message, Trial, split_label
 from crosswind.reports.exploration.statement import BEFORE_ARRIVAL, Statement
 from crosswind.reports.secrets import hide
@@ -142,6 +143,13 @@ def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int
         # Of the rest, keep only the commits and the writes to the finding's first table.
         ranks = {statement: rank for statement, rank in ranks.items() if rank <= 2 or statement.commits}
         ranks |= dict.fromkeys(_counterparts(conflict, statements), 1)
+        # The reader may also destroy what it has missed, as when it sums rows and then deletes all.
+        for later in statements[statements.index(conflict.read) :]:
+            if later.writes and (later.actor, later.table) == (
+                conflict.read.actor,
+                conflict.missed_write.table,
+            ):
+                ranks.setdefault(later, 2)
         ranks |= dict.fromkeys(conflict, 0)
     for statement in filter(_is_rejected, statements):
         ranks[statement] = min(ranks.get(statement, 1), 1)
@@ -192,7 +200,8 @@ def conflict_in(trial: Trial, statements: Sequence[Statement]) -> Conflict | Non
     A read is stale if it came before another actor's write of the same data became visible, and if the reader then
     made a write of its own, which became visible only after the other actor had written.
     """
-    if not trial.steps:
+    # The steps of a sequence that is spread over two instances do not overlap.
+    if not trial.steps or (trial.finding and trial.finding.rule is Rule.INSTANCES):
         return None
     # The search below is cubic, so it looks only at the first writes.
     writes = [

@@ -14,6 +14,7 @@ from crosswind.reports.exploration.table_use import TableUse
 
 _DATABASES = ("postgres", "mysql", "mongodb", "sqlite")
 _OUTSIDE = ("stub", "smtp")
+_WITHOUT_FAULTS = (Rule.REDELIVERY, Rule.REORDERING, Rule.INSTANCES, Rule.TIMER)
 _SURPLUS = ("doubled", "extra")
 # A history gets rows from most requests. Two are too few to tell, since "create" and "copy" both add real work.
 _WRITERS_OF_A_HISTORY = 3
@@ -99,6 +100,8 @@ def _rank_part(part: Part, finding: Finding, table_use: TableUse) -> Ranking:
 
 
 def _harm_to_data(part: Part, evidence: Evidence) -> tuple[Harm, str]:
+    if part.rule in _WITHOUT_FAULTS:
+        return Harm.WRONG_DATA, "the data goes wrong without any fault"
     is_surplus = evidence.effect in _SURPLUS
     if not evidence.after_failure:
         if is_surplus:

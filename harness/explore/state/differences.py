@@ -99,7 +99,7 @@ class Difference:
         """Describe the difference without row values, so that the text is the same in every run."""
         columns = ", ".join(f"`{name}`" for name in column_names(self.columns)[:3])
         texts = {
-            "different": f"differs in {columns}",
+            "different": f"differs in {columns or 'a row'}",
             "doubled": "has the row twice",
             "missing": "lacks an update" if columns else "lacks a row",
             "extra": "has an extra update" if columns else "has an extra row",
