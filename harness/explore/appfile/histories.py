@@ -95,6 +95,12 @@ class RecordedHistory(History):
             is_late=bool(recorded.at_reply) or recorded in self._recording.before_unclaimed,
             credentials=CaseCredentials(self._chooser.keyring, [recorded]),
             writers=recorded.writers,
+            content=(
+                recorded.request.method,
+                recorded.request.target,
+                recorded.request.body,
+                *recorded.request.headers,
+            ),
         )
 
     def _label(self, event: Event, recorded: Recorded) -> Label:

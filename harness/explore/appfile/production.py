@@ -66,7 +66,7 @@ class Production:
         rehearsals = [*self._instances(), *self._deliveries(), *self._jobs(), *self._timers()]
         if history.direct_writes:
             self._note_untried(
-                f"what the recorded command wrote to {', '.join(history.direct_writes)} past $URL;"
+                f"what the recorded command wrote to {', '.join(history.direct_writes)} directly;"
                 ' if production runs that too, name it as in tasks.cleanup = "COMMAND"'
             )
         return [*rehearsals, *tasks.races(history.partners), *cases]
@@ -206,7 +206,9 @@ class Production:
         def plan(habits: Habits) -> Steps[Agenda]:
             events = yield from self._history.events(habits)
             within_s = TIMER_S if setting is None or setting is True else setting + 0.5
-            agenda = yield from timer_races(habits, events, within_s, has_second=bool(self._doubled_entries))
+            agenda = yield from timer_races(
+                habits, events, self._tasks, within_s, has_second=bool(self._doubled_entries)
+            )
             if setting and not agenda.variations:
                 agenda.gaps.append(
                     f"no timer used the data of a request within {within_s:g} s; let it fire more often"

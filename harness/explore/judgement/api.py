@@ -195,7 +195,8 @@ def _end(
     )
     trials = [result.first_trial(it) for it in found if not it.is_known]
     races_timers = any(source.case.rule is Rule.TIMER for source in rehearsals.values())
-    if folder and application.model.habits.background.has_timers and not races_timers:
+    is_chosen = any(source.case.is_named for source in rehearsals.values())
+    if folder and not is_chosen and application.model.habits.background.has_timers and not races_timers:
         result.note_untried("the races of the application's timers; set timers = true")
     runners = {it.case.title: it.runner for it in sources}
     try:
@@ -270,7 +271,8 @@ def _search(
                 raise shared.progress.limits.time_is_up()
         finally:
             shared.progress.limits.lift()
-            _note_first_round(result, sources, start_s)
+            rehearsing_s = sum(rehearsal.needed_s for rehearsal in rehearsals.values())
+            _note_first_round(result, sources, start_s + rehearsing_s)
             for rehearsal in rehearsals.values():
                 result.first_round_done &= not rehearsal.owes_first_round
                 rehearsal.close()

@@ -274,6 +274,8 @@ class Tick:
     role: str
     statement: str
     label: str
+    # A hash of that statement with its values, if only these tell it from another timer.
+    content: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

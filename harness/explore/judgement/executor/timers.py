@@ -7,9 +7,11 @@ that statement when its turn has come. All other requests pass, except the one a
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
+from dataclasses import replace
 
 from crosswind.clusters.proxies.gate import RequestReport
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply
@@ -31,21 +33,24 @@ from crosswind.reports.exploration.order import RaceStep
 _POLL_S = 0.01
 # After this silence, a request is taken to wait for a lock in its process that a held timer has.
 _BLOCKED_S = 1.0
-_Key = tuple[str, str]
 
 
 class _Stuck(Exception):
     """An actor did not come or end in time. The message says which."""
 
 
-def _key_of(request: RequestReport) -> _Key:
+def _key_of(request: RequestReport) -> tuple[str, str]:
     return request["source"], request["statement"] or request["label"]
+
+
+def _opens(request: RequestReport, tick: Tick) -> bool:
+    return _key_of(request) == (tick.node, tick.statement) and tick.content in (None, request["content"])
 
 
 class _Gate:
     """The requests that the proxies hold.
 
-    openings: the first statements of the timers to park. None: every request that nothing has prompted
+    openings: the timers to park. None: every request that nothing has prompted
     parked:   {number: request} of the timers that wait for their turn
     """
 
@@ -53,7 +58,7 @@ class _Gate:
         self._session = cluster.app._session
         self._traps = traps_of(self._session)
         self._app = cluster.app
-        self.openings: Collection[_Key] | None = ()
+        self.openings: Collection[Tick] | None = ()
         self.parked: dict[int, RequestReport] = {}
         self.open: list[RequestReport] = []
         self.moved_s = time.monotonic()
@@ -119,7 +124,7 @@ class _Gate:
     def _opens_run(self, request: RequestReport) -> bool:
         if request["source"] in self._prompted or request["label"].startswith(("COMMIT", "ROLLBACK")):
             return False
-        return self.openings is None or _key_of(request) in self.openings
+        return self.openings is None or any(_opens(request, tick) for tick in self.openings)
 
     def pass_until(self, is_done: Callable[[], object], within_s: float) -> bool:
         """Let all pass that is not parked. Return whether the condition came true in time."""
@@ -146,15 +151,35 @@ def find_timers(experiment: FindTimers, cluster: Cluster) -> Observation:
         gate.pass_until(lambda: gate.silence_s > 5 * _POLL_S, _BLOCKED_S)
         gate.openings = None
         gate.pass_until(lambda: False, experiment.within_s)
-        labels = {_key_of(request): cluster.hide(request["label"]) for request in gate.parked.values()}
-        gate.openings = labels.keys()
+        ticks = {_tick_of(request, cluster) for request in gate.parked.values() if request["source"] in roles}
+        gate.openings = {replace(tick, content=None) for tick in ticks}
         gate.drain()
-    ticks = [
-        Tick(node, roles[node], text, label)
-        for (node, text), label in sorted(labels.items())
-        if node in roles
-    ]
-    return Observation(experiment, turns=TurnsReport(ticks=tuple(ticks)))
+        ticks = _told_apart(ticks, gate, experiment.within_s)
+    ordered = sorted(ticks, key=lambda tick: (tick.node, tick.statement, tick.content or 0))
+    return Observation(experiment, turns=TurnsReport(ticks=tuple(ordered)))
+
+
+def _tick_of(request: RequestReport, cluster: Cluster) -> Tick:
+    node, statement = _key_of(request)
+    return Tick(node, cluster.app.roles[node], statement, cluster.hide(request["label"]), request["content"])
+
+
+def _told_apart(ticks: set[Tick], gate: _Gate, within_s: float) -> set[Tick]:
+    """Keep the values only of those timers that begin with the same statement, each always with its own values."""
+    counts = Counter((tick.node, tick.statement) for tick in ticks)
+    alike = {tick for tick in ticks if counts[tick.node, tick.statement] > 1}
+
+    def missing() -> set[Tick]:
+        return {tick for tick in alike if not any(_opens(request, tick) for request in gate.parked.values())}
+
+    gate.pass_until(lambda: not missing(), within_s)
+    # Values that do not come again are times, from a timer that fires although its last run has not ended.
+    varying = {tick.statement for tick in missing()}
+    gate.drain()
+    return {
+        tick if tick in alike and tick.statement not in varying else replace(tick, content=None)
+        for tick in ticks
+    }
 
 
 class Turns:
@@ -215,7 +240,7 @@ class Turns:
     def _prepare(self, stores: Stores) -> None:
         """Park the timers, and only then give them the state in which they have work."""
         experiment = self._experiment
-        self._gate.openings = {(tick.node, tick.statement) for tick in experiment.timers}
+        self._gate.openings = experiment.timers
         for actor in experiment.actors:
             if isinstance(actor, Tick):
                 self._await(actor)
@@ -240,11 +265,7 @@ class Turns:
             self._run(actor)
 
     def _parked(self, tick: Tick) -> list[RequestReport]:
-        return [
-            request
-            for request in self._gate.parked.values()
-            if _key_of(request) == (tick.node, tick.statement)
-        ]
+        return [request for request in self._gate.parked.values() if _opens(request, tick)]
 
     def _await(self, tick: Tick) -> RequestReport:
         gate = self._gate
@@ -252,8 +273,16 @@ class Turns:
             raise _Stuck(f"{tick.node} did not send {tick.label} again")
         return self._parked(tick)[0]
 
+    def _name_of(self, actor: Tick | Action) -> str:
+        if isinstance(actor, Action):
+            return "task" if actor.is_task else "request"
+        first = next(
+            other for other in self._experiment.actors if isinstance(other, Tick) and other.node == actor.node
+        )
+        return actor.node if actor == first else f"{actor.node}, other timer"
+
     def _take(self, actor: Tick | Action, request: RequestReport) -> None:
-        self._taken.append((actor.node if isinstance(actor, Tick) else "request", request))
+        self._taken.append((self._name_of(actor), request))
         self._gate.release(request)
 
     def _run(
@@ -306,7 +335,7 @@ class Turns:
 
     def _owner(self, request: RequestReport, actors: list[Tick | Action]) -> Tick | Action:
         """Guess whose request this is, by its connection or else its node. That only labels a step."""
-        by_name = {actor.node if isinstance(actor, Tick) else "request": actor for actor in actors}
+        by_name = {self._name_of(actor): actor for actor in actors}
         earlier = [name for name, taken in self._taken if taken["connection"] == request["connection"]]
         names = [*earlier[-1:], request["source"], "request"]
         return next((by_name[name] for name in names if name in by_name), actors[0])

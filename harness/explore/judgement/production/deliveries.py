@@ -20,6 +20,8 @@ from crosswind.harness.explore.search.queue import Round
 
 # So many deliveries in a row are tried in all their orders. Five would have 120.
 _ALL_ORDERS_OF = 4
+# In the first round, a delivery comes again after so many of the later requests.
+_LIKELY_LATER = 2
 
 
 def redeliveries(
@@ -40,7 +42,7 @@ def redeliveries(
             )
         # The recorded state stands for the requests in between, which a replay would give other ids.
         for index, later in enumerate(_later_writes(event, events)):
-            number = Round.READS if index else Round.FIRST + delay
+            number = Round.FIRST + delay if index < _LIKELY_LATER else Round.READS
             agenda.variations.append(_again(event, f"again after {later}", (Restore(later.after),), number))
         if may_restart:
             agenda.variations.append(
@@ -72,11 +74,12 @@ def _later_writes(event: Event, events: Sequence[Event]) -> list[Event]:
     chosen = [
         later for later in writes if later is writes[-1] or later.shares_tables(event.tables, event.words)
     ]
-    return sorted(chosen, key=lambda later: not later.rows & event.rows)
+    # The last change of a row comes first, since its state has the earlier changes too.
+    return sorted(chosen, key=lambda later: (not later.rows & event.rows, -later.number))
 
 
 def repeated_jobs(producers: Sequence[Event], events: Sequence[Event], worker: str) -> Agenda:
-    """Let a worker get the job of each request again: at once, and after the next request that shares its data."""
+    """Let a worker get the job of each request again: at once, and after each later request that shares its data."""
     agenda = Agenda()
     seen_names = set[str]()
     for event in producers:
@@ -84,15 +87,17 @@ def repeated_jobs(producers: Sequence[Event], events: Sequence[Event], worker: s
         seen_names.add(event.action.name)
         first = Play(event, is_checked=True, consumers=(worker,))
         beginnings: dict[str, tuple[Move, ...]] = {"twice": (first,)}
-        for later in _later_writes(event, events)[:1]:
-            beginnings[f"again after {later}"] = (first, Play(later))
+        for later in _later_writes(event, events):
+            # A recorded state cannot stand for these requests, since it lacks the ids that this job has.
+            writes = [other for other in events if event.number < other.number <= later.number and other.work]
+            beginnings[f"again after {later}"] = (first, *(Play(write, is_checked=True) for write in writes))
         for index, (when, moves) in enumerate(beginnings.items()):
             variation = Variation(
                 f"{worker} gets the job of {event} {when}",
                 f"job of {event.action.name}",
                 _script(event, *moves, HandOutAgain(has_job=True)),
                 (Reference(_script(event, *moves, HandOutAgain(has_job=False))),),
-                number + index,
+                number if index <= _LIKELY_LATER else Round.READS,
             )
             agenda.variations.append(variation)
     return agenda
@@ -104,6 +109,12 @@ def reorderings(deliveries: Sequence[Event], events: Sequence[Event]) -> Agenda:
     for first, last in combinations(range(len(deliveries)), 2):
         agenda.variations += _orders_of(deliveries[first : last + 1], events)
     agenda.variations.sort(key=lambda variation: (variation.round, len(variation.script.moves)))
+    others = [event for event in events if event.work and event not in deliveries]
+    related = [other.action.name for other in others if any(other.rows & event.rows for event in deliveries)]
+    if related:
+        agenda.untried.append(
+            f"a delivery that changes places with {', '.join(dict.fromkeys(related))}; add that to any_order"
+        )
     if len(deliveries) > _ALL_ORDERS_OF:
         agenda.untried.append(
             f"all orders of more than {_ALL_ORDERS_OF} deliveries; beyond that, only one came early or late"

@@ -24,7 +24,7 @@ from crosswind.harness.explore.judgement.production.scripts import (
 from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.search.queue import Round
 
-# So many recorded reads are added before and after each write. More would make a long recording quadratic.
+# So many recorded reads surround each write in one variation. The likeliest come in the first.
 _REREADS = 4
 
 
@@ -39,16 +39,20 @@ class Replay:
     restores: bool
 
     def script(
-        self, second: Collection[Event] = (), checked: Collection[Event] = (), *, rereads: bool = False
+        self, second: Collection[Event] = (), checked: Collection[Event] = (), *, rereads: int | None = None
     ) -> Script:
-        """Return the sequence with some requests on the second instance. rereads: whether reads surround each write"""
+        """Return the sequence with some requests on the second instance.
+
+        rereads: how many of the likeliest reads to skip, if the next ones are to surround each write
+        """
         moves: list[Move] = []
         state = self.events[0].before
         for event in self.events:
             # The recorded command may have changed the stores by itself, which no request repeats.
             if event.before is not state:
                 moves.append(Restore(event.before))
-            reads = [Play(read, read in second) for read in self._reads_of(event)] if rereads else []
+            chosen = [] if rereads is None else self.reads_of(event)[rereads : rereads + _REREADS]
+            reads = [Play(read, read in second) for read in chosen]
             moves += [*reads, Play(event, event in second, is_checked=event in checked)]
             if self.restores and event.after is not event.before:
                 moves.append(Restore(event.after))
@@ -57,14 +61,14 @@ class Replay:
         # A reset tells no instance that its cache is stale, so each run needs fresh programs.
         return Script(self.events[0].before, tuple(moves), restarts=True)
 
-    def _reads_of(self, write: Event) -> list[Event]:
-        if write.is_read or not write.work:
+    def reads_of(self, write: Event) -> list[Event]:
+        if write.may_read:
             return []
-        reads = [event for event in self.events if event.is_read and not event.work]
+        reads = list({event.content or event: event for event in self.events if event.may_read}.values())
         reads.sort(
             key=lambda read: (not read.shares_tables(write.tables, ()), abs(read.number - write.number))
         )
-        return reads[:_REREADS]
+        return reads
 
 
 def spread(habits: Habits, replays: Sequence[Replay], role: str) -> Steps[Agenda]:
@@ -90,17 +94,21 @@ def spread(habits: Habits, replays: Sequence[Replay], role: str) -> Steps[Agenda
             agenda.variations.append(Variation(name, role, replay.script(second), (reference,), number))
 
     # A cache is stale only if it was filled before the write, and a test often reads only afterwards.
-    if replay.script(rereads=True) != replay.script():
-        reference = Reference(replay.script(rereads=True), replay.script(events, rereads=True))
-        script = replay.script([event for event in events if event.is_read], rereads=True)
+    for skipped in range(0, max(len(replay.reads_of(event)) for event in events), _REREADS):
+        reference = Reference(replay.script(rereads=skipped), replay.script(events, rereads=skipped))
+        script = replay.script([event for event in events if event.may_read], rereads=skipped)
         name = f"one instance of {role} is read before and after each write on the other"
-        agenda.variations.append(Variation(name, role, script, (reference,), Round.WRITES))
+        if skipped:
+            name += f", from the read of rank {skipped + 1} on"
+        agenda.variations.append(
+            Variation(name, role, script, (reference,), Round.READS if skipped else Round.FIRST)
+        )
     return agenda
 
 
 def _placements(events: Sequence[Event], role: str) -> Iterator[tuple[str, Sequence[Event], int]]:
     """Yield a name, the requests that go to the second instance, and a round."""
-    writes = [event for event in events if not event.is_read]
+    writes = [event for event in events if not event.may_read]
     yield f"the requests go to the two instances of {role} in turn", events[1::2], Round.FIRST
     yield f"one instance of {role} gets the reads, and the other the writes", writes, Round.FIRST
     changes = [event for event in writes if any(fact.kind != "insert" for fact in event.work)]

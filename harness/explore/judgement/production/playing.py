@@ -16,7 +16,8 @@ from crosswind.harness.explore.judgement.production.routing import on_second
 from crosswind.harness.explore.judgement.production.scripts import Event, HandOutAgain, Move, Play, Script
 from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import State
-from crosswind.reports.exploration.result import Message
+from crosswind.reports.exploration.order import RaceStep
+from crosswind.reports.exploration.result import Message, split_label
 
 # How long the stores must stay the same after a request whose recorded work had ended with its reply.
 _PROMPT_QUIET_S = 0.05
@@ -30,6 +31,7 @@ class Played:
     failures: {an event, or None for the script: why it has not done what the run needs}
     lacking:  the tables in which checked requests have not done their recorded work
     queues:   the tables in which a job has waited
+    steps:    the exchanges, each with the instance that has got its request
     """
 
     replies: list[tuple[str, Reply]] = field(default_factory=list)
@@ -41,6 +43,8 @@ class Played:
     messages: Sequence[Message] = ()
     turns: do.TurnsReport | None = None
     seconds: float = 0.0
+    job_came_again: bool = False
+    steps: list[RaceStep] = field(default_factory=list)
 
 
 def play(habits: Habits, script: Script, *, is_patient: bool = False, lasts_s: float = 0.0) -> Steps[Played]:
@@ -141,6 +145,13 @@ class _Player:
         else:
             self._note((yield wait_after(self._habits, action, self._quiet_s(move, is_last=is_last))))
 
+        instance = "instance 2" if move.on_second else "instance 1"
+        for message in self._result.messages[sent.first_message :]:
+            if message.side == "reply" and not message.routine:
+                label, outcome = split_label(message.label)
+                link = f"{message.source} -> {message.target}"
+                self._result.steps.append(RaceStep(instance, label, link, outcome, exchange=message.exchange))
+
         self._result.replies.append((action.name, sent.reply))
         if move.is_retried and sent.reply.answer is not Answer.SUCCESS:
             self._refused.append(move)
@@ -169,6 +180,7 @@ class _Player:
             return
         first, job = self._job
         seen = yield do.Requeue(job if move.has_job else None, first.consumers)
+        self._result.job_came_again = seen.has_effect
         if move.has_job and not seen.has_effect:
             self._result.failures[None] = "no worker took the job a second time"
         self._note((yield wait_after(self._habits, first.event.action, WORKER_QUIET_S)))

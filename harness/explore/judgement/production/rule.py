@@ -33,6 +33,7 @@ _RULES = {
     Rule.TIMER: ("unlike in any serial order", ""),
 }
 _FAILS = Guess("the data is right, but the sender will try again", is_general=False)
+_OTHER_ID = Guess("the data is right, and the sender may not use the id in the reply", is_general=False)
 _REWRITTEN = Guess("the value differs in each run anyway, as a version tag does", is_general=False)
 _OF_THE_BROKER = Guess("it is in the broker, so it may be the queue's own bookkeeping", is_general=False)
 # A time that moves by less than this between two deliveries may have been read from the clock.
@@ -44,6 +45,8 @@ class Yardstick:
 
     def __init__(self, rehearsal: Rehearsal, rules: Rules, noise: Noise) -> None:
         self._rule = rehearsal.rule
+        # The columns that a second delivery has set to the current time.
+        self.renewed: set[str] = set()
         self.states = Comparison(rules, rehearsal.sessions, noise)
         # One route may answer with a new id at one place of a script, and with a stored one at another.
         self.replies: dict[int, Comparison] = defaultdict(lambda: Comparison(rules, ()))
@@ -72,13 +75,26 @@ class Yardstick:
             found |= _other_statuses(trial, reference)
         elif trial.queues:
             found = _beside_the_broker(found, trial.queues, reference)
-        elif self._rule is Rule.REDELIVERY and len(trial.replies) > len(reference.replies) and not found:
-            if len(trial.states) == 1:  # A restored state has the times of the recording.
-                found = dict.fromkeys(self._rewritten(trial), _REWRITTEN)
-            (name, first), *_, (_, again) = trial.replies
-            if again.answer is Answer.NONE or again.status.startswith(("5", "with a broken")):
-                found[_status_difference(name, again, first)] = _FAILS
+        is_repeated = trial.job_came_again or len(trial.replies) > len(reference.replies)
+        if self._rule is Rule.REDELIVERY and is_repeated and not found:
+            found = self._behind_masks(trial)
         return Match(found)
+
+    def _behind_masks(self, trial: Played) -> dict[Difference, Guess | None]:
+        """Compare the second delivery with the first of the same run, which needs no masks."""
+        found: dict[Difference, Guess | None] = {}
+        is_one_piece = len(trial.states) == 1  # A restored state has the ids and times of the recording.
+        if is_one_piece:
+            found = dict.fromkeys(self._rewritten(trial), _REWRITTEN)
+        if trial.job_came_again:
+            return found
+        name, first = trial.replies[0]
+        _, again = trial.replies[-1]
+        if again.answer is Answer.NONE or again.status.startswith(("5", "with a broken")):
+            found[_status_difference(name, again, first)] = _FAILS
+        elif is_one_piece and again.answer is Answer.SUCCESS:
+            found |= dict.fromkeys(_other_ids(name, again, first, trial.before_last), _OTHER_ID)
+        return found
 
     def _other_replies(self, trial: Played, reference: Played) -> Iterator[Difference]:
         for index, ((name, reply), (_, wanted)) in enumerate(
@@ -95,14 +111,33 @@ class Yardstick:
         rows_before = {(change.table, change.key): change.new for change in trial.before_last}
         for change in trial.states[-1]:
             row_before = rows_before.get((change.table, change.key))
-            if not (row_before and change.new) or change.store in ("stub", "smtp", "file") or change.expires:
+            if (
+                not (row_before and change.new)
+                or change.store in ("stub", "smtp", "file")
+                or change.table in trial.queues
+            ):
                 continue
             update = replace(change, old=row_before)
             old, new = written(update)
             clock_paths = {path for path in new if _may_be_clock(old.get(path), new[path])}
+            self.renewed |= {f"{change.table}.{path}" for path in clock_paths}
             for fact in self.states.view((update,)):
                 if rest := fact.without(clock_paths):
                     yield Difference(change.table, "extra", rest, None)
+
+
+def _other_ids(name: str, again: Reply, first: Reply, state: State) -> Iterator[Difference]:
+    """Yield a difference if the first reply names a new row, and the second has another value in that place."""
+    new_keys = {change.key for change in state if not change.old}
+    [got] = Masks().view(_as_state(name, again))
+    [wanted] = Masks().view(_as_state(name, first))
+    values = dict(got.values)
+    # A count of new rows, such as "created": 1, may equal a key by chance. It is 0 the second time.
+    paths = [
+        path for path, leaf in wanted.values if leaf in new_keys and values.get(path, leaf) not in (leaf, "0")
+    ]
+    if paths:
+        yield Difference(got.table, "different", got, wanted, paths=tuple(paths))
 
 
 def _may_be_clock(old: str | None, new: str | None) -> bool:
@@ -201,6 +236,8 @@ def finding_in(rehearsal: Rehearsal, variation: Variation, match: Match) -> Find
 
     subject = Case((Action(variation.subject, lambda _: Reply(Answer.NONE)),))
     sentence = f"when {variation.name}, {clause(first)}, {contrast}"
+    if statuses := _statuses(first):
+        sentence += f"; {statuses[0]}"
     finding = finding_of(rehearsal.rule, subject, sentence, match, first)
     finding.hint = hint
     finding.is_unasked = bool(rehearsal.declaration)
@@ -208,6 +245,20 @@ def finding_in(rehearsal: Rehearsal, variation: Variation, match: Match) -> Find
         finding.parts = list(map(_as_reply, finding.parts))
         finding.rows = [row for part in finding.parts for row in part.rows]
     return finding
+
+
+def _statuses(found: Sequence[Difference]) -> list[str]:
+    """Return a clause such as "POST /open answered 200 in place of 423" for each status that differs."""
+    clauses = []
+    for difference in found:
+        got = difference.got
+        wanted = difference.wanted
+        if got and wanted and got.change.store == _REPLY and difference.paths == ("status",):
+            name = got.table.removeprefix(f"{_REPLY}:")
+            clauses.append(
+                f"{name} answered {dict(got.values)['status']} in place of {dict(wanted.values)['status']}"
+            )
+    return clauses
 
 
 def _as_reply(part: Part) -> Part:

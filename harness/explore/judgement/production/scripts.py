@@ -24,6 +24,7 @@ class Event:
     work:     its changes, without bookkeeping. words: those of its statements, among which are their tables
     is_late:  whether its work may go on after its reply
     writers:  the roles that have written something meanwhile
+    content:  equal for two requests that say the same
     """
 
     action: Action
@@ -38,9 +39,15 @@ class Event:
     is_late: bool = False
     credentials: Credentials | None = None
     writers: frozenset[str] = frozenset()
+    content: object = None
 
     def __str__(self) -> str:
         return f"{self.action.name} (request {self.number})"
+
+    @property
+    def may_read(self) -> bool:
+        """Tell whether it may be a read, as a GET that counts its views is, and a POST that changes nothing."""
+        return self.is_read or not self.work
 
     @property
     def tables(self) -> set[str]:

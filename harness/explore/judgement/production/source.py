@@ -23,6 +23,7 @@ from crosswind.harness.explore.state import StoreError
 from crosswind.harness.scripted import Crashed
 from crosswind.harness.scripted.schedule import Trace
 from crosswind.reports.account import NOT_REACHED, Effect
+from crosswind.reports.exploration.finding import Rule
 from crosswind.reports.exploration.judgement import CaseResult, case_line, found_line
 from crosswind.reports.exploration.result import BLIND_SPOTS, CASES, VARIATIONS, Outcome, Trial
 
@@ -47,6 +48,7 @@ class RehearsalSource:
         self._gaps: list[str] = []
         self._is_closed = False
         self._delay = 0
+        self._first_round_s = 0.0
         # With --require-first-round, time that is spent unasked could change the exit code.
         is_put_off = case.declaration and shared.result.requires_first_round
         self._round = max(case.round, Round.WRITES) if is_put_off else case.round
@@ -54,6 +56,14 @@ class RehearsalSource:
     @property
     def owes_first_round(self) -> bool:
         return not self.case.declaration and self.due() == Round.FIRST
+
+    @property
+    def needed_s(self) -> float:
+        """Return the time that its first round has taken, with an estimate for the rest."""
+        left = (
+            sum(variation.round == Round.FIRST for variation in self._waiting) if self.owes_first_round else 0
+        )
+        return self._first_round_s * (1 + left / (self._entry.trials + 1))
 
     def due(self) -> int | None:
         if self._is_closed:
@@ -96,7 +106,7 @@ class RehearsalSource:
         assert self._judge
         assert self._current
         assert self._judged
-        self._shared.progress.doing(self._current.name, is_repetition=True)
+        self._shared.progress.doing(f"the trial in which {self._current.name}", is_repetition=True)
         try:
             judged, is_certain = self._application.run(self._judge.confirm(self._current, self._judged))
         except Unplayable:
@@ -118,7 +128,10 @@ class RehearsalSource:
             trial.outcome = Outcome.FAIL
             trial.error = f"{trial.finding.rule}: {trial.finding.sentence}"
             trial.messages = list(run.messages)
-            trial.steps = list(run.turns.steps) if run.turns else []
+            if run.turns:
+                trial.steps = list(run.turns.steps)
+            elif self.case.rule is Rule.INSTANCES:
+                trial.steps = run.steps
             trial.logs = dict(self._application.perform(ReadLogs()).logs)
         tables = {change.table for state in run.states for change in state}
         self._entry.changes = sorted(tables.union(self._entry.changes))
@@ -150,6 +163,7 @@ class RehearsalSource:
     @contextmanager
     def working(self) -> Iterator[None]:
         began_s = time.monotonic()
+        is_first_round = self.due() == Round.FIRST
         self._shared.progress.case = self.case.title
         try:
             yield
@@ -161,6 +175,8 @@ class RehearsalSource:
                 self._application.perform(Stop())
         finally:
             self._entry.spent_s += time.monotonic() - began_s
+            if is_first_round:
+                self._first_round_s += time.monotonic() - began_s
         if self._entry.problem or not self._waiting:
             self.close()
 
@@ -226,6 +242,10 @@ class RehearsalSource:
             )
         )
         for yardstick in judge.yardsticks.values():
+            for column in sorted(yardstick.renewed):
+                result.note_untried(
+                    f"whether it matters that a second delivery sets `{column}` to a new time"
+                )
             for comparison in (yardstick.states, *yardstick.replies.values()):
                 result.masks = sorted({*result.masks, *comparison.masks.listed()})
                 result.note(*comparison.unjudged)

@@ -12,8 +12,11 @@ from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.pairs import Shape, probe, shape_of
 from crosswind.harness.explore.judgement.production.scripts import Event, words_of
 from crosswind.harness.explore.judgement.replies import answered
-from crosswind.harness.explore.state import Snapshot, Stores
+from crosswind.harness.explore.state import Snapshot, State, Stores
 from crosswind.reports.account import Effect
+
+# Tasks race each other from so many states with different kinds of work.
+_MAX_STARTS = 4
 
 
 @dataclass(slots=True)
@@ -21,6 +24,8 @@ class _Survey:
     """What a task does by itself: the kinds of its changes from each state, and the words of its statements."""
 
     work: dict[Snapshot, Shape] = field(default_factory=dict)
+    # The tables and keys of the stored rows that it changes.
+    rows: dict[Snapshot, set[tuple[str, str]]] = field(default_factory=dict)
     words: frozenset[str] = frozenset()
 
     @property
@@ -55,15 +60,16 @@ class Tasks:
     def races(self, partners: Sequence[Case]) -> Iterator[Case]:
         """Yield the races of each task with itself, with the other tasks, and with the action of each partner."""
         for actions in (*((task, task) for task in self._tasks), *combinations(self._tasks, 2)):
-            race = Case(actions)
-            yield replace(race, locate=partial(self._among_tasks, race))
+            for index in range(_MAX_STARTS):
+                race = Case(actions, variant=f"from state {index + 1}" if index else "")
+                yield replace(race, locate=partial(self._among_tasks, race, index))
         for task in self._tasks:
             for partner in partners:
                 race = replace(partner, actions=(*partner.actions, task), locate=None)
                 # A view or a trigger can hide a shared table, so the other requests race too, but later.
                 for suffix, locate, is_likely in (
-                    ("", partial(self._as_recorded, shares=True), race.is_likely),
                     ("where the task has work", self._with_work, race.is_likely),
+                    ("", partial(self._as_recorded, shares=True), race.is_likely),
                     ("without a shared table", partial(self._as_recorded, shares=False), False),
                 ):
                     case = replace(race, variant=f"{race.variant} {suffix}".strip(), is_likely=is_likely)
@@ -85,6 +91,7 @@ class Tasks:
             run = bench.run([task], start)
             if run.replies[0].answer is Answer.SUCCESS:
                 survey.work[start] = shape_of(run.state, bench.rules, bench.noise)
+                survey.rows[start] = _stored_rows(run.state)
                 survey.words |= words_of(f"{message.label} {message.statement}" for message in run.messages)
             elif run.replies[0].answer is Answer.NONE:
                 raise NotJudged(
@@ -99,12 +106,20 @@ class Tasks:
         self._surveys[task, bench.stores] = survey
         return survey
 
-    def _among_tasks(self, race: Case, bench: Bench) -> Case:
-        first, second = (self._survey(task, bench).starts for task in race.actions)
-        starts = [start for start in first if start in second] or first or second
-        if not starts:
-            raise LeftOut("the task has no work in any recorded state", Effect.NONE)
-        return replace(race, start=starts[0])
+    def _among_tasks(self, race: Case, index: int, bench: Bench) -> Case:
+        """Start from one of the states that differ in the tasks' work. Those where both work come first."""
+        first, second = (self._survey(task, bench) for task in race.actions)
+        by_work: dict[tuple[Shape | None, Shape | None], Snapshot] = {}
+        for start in (*first.starts, *second.starts):
+            by_work.setdefault((first.work.get(start), second.work.get(start)), start)
+        starts = [by_work[work] for work in sorted(by_work, key=all, reverse=True)]
+        if len(starts) > _MAX_STARTS:
+            self._note_untried(
+                f"{race.name} from more than {_MAX_STARTS} states; record shorter commands one by one"
+            )
+        if index >= len(starts):
+            raise LeftOut("no further recorded state gives the task other work", Effect.NONE)
+        return replace(race, start=starts[index])
 
     def _shares_tables(self, race: Case, bench: Bench) -> bool:
         request, task = race.actions
@@ -125,12 +140,25 @@ class Tasks:
         return race
 
     def _with_work(self, race: Case, bench: Bench) -> Case:
+        """Start where the task changes the request's own rows, or else does more than where that was recorded."""
         request, task = race.actions
         survey = self._survey(task, bench)
-        usual_work = survey.work.get(race.start or bench.stores.start, frozenset())
-        works_as_recorded = bool(survey.starts) and probe(bench, request, race.start).works
-        for start in survey.starts if self._shares_tables(race, bench) else ():
-            adds_work = survey.work[start] - usual_work or not works_as_recorded
-            if adds_work and probe(bench, request, start).works:
-                return replace(race, start=start)
+
+        def promise(start: Snapshot) -> tuple[bool, bool, int]:
+            run = probe(bench, request, start)
+            shares_rows = bool(_stored_rows(run.changes) & survey.rows.get(start, set()))
+            return run.works, shares_rows, len(survey.work.get(start, frozenset()) - usual_work)
+
+        own_start = race.start or bench.stores.start
+        usual_work = survey.work.get(own_start, frozenset())
+        if survey.starts and self._shares_tables(race, bench):
+            promises = {start: promise(start) for start in dict.fromkeys([own_start, *survey.starts])}
+            best = max(promises, key=promises.__getitem__)
+            request_works, _, _ = promises[best]
+            if best is not own_start and request_works:
+                return replace(race, start=best)
         raise LeftOut("the task has no more work in another state in which the request works", Effect.NONE)
+
+
+def _stored_rows(changes: State) -> set[tuple[str, str]]:
+    return {(change.table, change.key) for change in changes if change.old}

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import permutations, product
 
 from crosswind.harness.explore.judgement.actions import Action, Credentials
 from crosswind.harness.explore.judgement.experiments import FindTimers, Reset, TakeTurns, Tick
@@ -41,10 +43,15 @@ class _Start:
     snapshot: Snapshot
     request: Action | None = None
     credentials: Credentials | None = None
+    pause_s: float = 0.0  # the longest within a run of the other timer, if two race
+
+
+def _anew(event: Event) -> _Start:
+    return _Start(f"after a new {event}", event.number, event.before, event.action)
 
 
 def timer_races(
-    habits: Habits, events: Sequence[Event], within_s: float, *, has_second: bool
+    habits: Habits, events: Sequence[Event], tasks: Sequence[Action], within_s: float, *, has_second: bool
 ) -> Steps[Agenda]:
     """List the races of all timers that fire within some time. has_second: whether requests have two instances"""
     yield Reset(events[-1].after)
@@ -54,42 +61,59 @@ def timer_races(
     agenda.untried.append(
         f"timers that call no store within {within_s:g} s; wait longer with timers = 30, or name them in `tasks`"
     )
-    copies: dict[tuple[str, str], list[Tick]] = {}
+    copies: dict[Tick, list[Tick]] = {}
     for tick in seen.turns.ticks:
-        copies.setdefault((tick.role, tick.statement), []).append(tick)
-    for ticks in copies.values():
-        base = TakeTurns(events[-1].after, (), seen.turns.ticks, within_s, silence_s=within_s)
-        timer = _Timer(habits, ticks, base, events)
-        yield from timer.survey(agenda)
-        agenda.variations += timer.races(has_second=has_second)
+        copies.setdefault(replace(tick, node=""), []).append(tick)
+    base = TakeTurns(events[-1].after, (), seen.turns.ticks, within_s, silence_s=within_s)
+    names = Counter[str]()
+    timers: list[_Timer] = []
+    for tick, ticks in copies.items():
+        name = f"the timer of {tick.role} at {tick.label}"
+        names[name] += 1
+        timer = _Timer(habits, f"{name} #{names[name]}" if names[name] > 1 else name, ticks, base, events)
+        if (yield from timer.survey(agenda)):
+            timers.append(timer)
+
+    for timer in timers:
+        agenda.variations += timer.with_copy()
+    for timer, other in permutations(timers, 2):
+        agenda.variations += timer.with_timer(other)
+    for timer in timers:
+        agenda.variations += timer.with_requests(has_second=has_second)
+        agenda.variations += timer.with_tasks(tasks)
+    if agenda.variations and any(event.is_read and not event.work for event in events):
+        agenda.untried.append(
+            "what a GET sees in the middle of a timer's run; that needs a scenario in Python"
+        )
     return agenda
 
 
 class _Timer:
-    """One timer of a role. ticks: its run on each instance"""
+    """One timer of a role. ticks: its run on each instance
+
+    Each race ends with one more run of the timer, since a timer may rightly leave a busy row for its next run.
+    """
 
     def __init__(
-        self, habits: Habits, ticks: Sequence[Tick], base: TakeTurns, events: Sequence[Event]
+        self, habits: Habits, name: str, ticks: Sequence[Tick], base: TakeTurns, events: Sequence[Event]
     ) -> None:
         self._habits = habits
         self._ticks = ticks
         self._base = base
         self._events = events
-        self._name = f"the timer of {ticks[0].role} at {ticks[0].label}"
+        self._name = name
         self._work: dict[_Start, Shape] = {}
         self._words = frozenset[str]()
         self._pause_s = 0.0
         self._restarts = False
-        self._has_run = False
 
-    def survey(self, agenda: Agenda) -> Steps[None]:
-        """Run the timer by itself from the recorded states, and note where it has work."""
+    def survey(self, agenda: Agenda) -> Steps[bool]:
+        """Run the timer by itself from the recorded states, and note where it has work. Return whether it runs."""
         last = self._events[-1]
         problem = yield from self._try(_Start("at the end", last.number + 1, last.after))
         if problem:
             agenda.untried.append(f"the races of {self._name}, since {problem}")
-            return
-        self._has_run = True
+            return False
         usual_work = set(self._work.values())
         starts = self._recorded_starts()
         for start in starts[:_MAX_STATES]:
@@ -104,10 +128,11 @@ class _Timer:
                 break
             self._restarts = restarts
             for event in [event for event in writes if event.at_reply or not restarts][: _MAX_STATES // 2]:
-                yield from self._try(_Start(f"after a new {event}", event.number, event.before, event.action))
+                yield from self._try(_anew(event))
         if not self._work:
             self._restarts = False
             agenda.untried.append(f"{self._name} with work to do; record a request that gives it some")
+        return True
 
     def _recorded_starts(self) -> list[_Start]:
         """Return the recorded states, the likeliest first."""
@@ -159,22 +184,50 @@ class _Timer:
             status=status,
         )
         if not is_survey:
-            turns = replace(turns, silence_s=1.5 * self._pause_s + _SILENCE_S)
+            turns = replace(turns, silence_s=1.5 * max(self._pause_s, start.pause_s) + _SILENCE_S)
         # Until it is held, a timer must find no work that it could remember. A login, however, needs its user.
         first_state = start.snapshot if start.credentials and not self._restarts else None
         return Script(first_state, (turns,), self._restarts, start.credentials)
 
-    def races(self, *, has_second: bool) -> Iterator[Variation]:
-        """Yield the first variation of each race.
-
-        Each script ends with one more run of the timer, since a timer may rightly leave a busy row for its next run.
-        """
-        if not self._has_run:
-            return
+    def with_copy(self) -> Iterator[Variation]:
         if len(self._ticks) > 1:
-            for start in {shape: start for start, shape in reversed(self._work.items())}.values():
+            for start in self._distinct_starts():
                 yield from self._with_copy(start)
 
+    def _distinct_starts(self) -> list[_Start]:
+        return list({shape: start for start, shape in reversed(self._work.items())}.values())
+
+    def with_timer(self, other: _Timer) -> Iterator[Variation]:
+        """Yield the races in which this timer pauses for another one."""
+        one = self._ticks[0]
+        two = other._ticks[-1]
+        common = {
+            (shape, other._work[start]): start for start, shape in self._work.items() if start in other._work
+        }
+        # One of the two may have done its part before the recorder saw the reply. So that request is sent anew.
+        late_writes = [event for event in self._events if event.at_reply and self._shares_tables(event)]
+        anew = [_anew(event) for event in late_writes if other._shares_tables(event)]
+        for found in list(common.values()) or [*anew[:1], *self._distinct_starts()]:
+            start = replace(found, pause_s=other._pause_s)
+            script = partial(self._script, start)
+            references = (
+                Reference(script([one, two, one, two])),
+                Reference(script([two, one, one, two])),
+                Reference(script([one, one, two]), gives_way=True),
+                Reference(script([two, one, two]), gives_way=True),
+            )
+            name = f"{self._name} races {other._name} {start.name}, and the first"
+            subject = "+".join(sorted([one.role, two.role]))
+            race = Variation(
+                name, subject, references[0].script, references, Round.FIRST if common else Round.READS
+            )
+            yield self._paused(race, start, [one, two, one, two])
+
+    def with_tasks(self, tasks: Sequence[Action]) -> Iterator[Variation]:
+        for task, start in product(tasks, self._distinct_starts()):
+            yield from self._with_action(start, task.name, task, Round.WRITES)
+
+    def with_requests(self, *, has_second: bool) -> Iterator[Variation]:
         seen_kinds = set[object]()
         for event in self._events:
             if (event.is_read and not event.work) or not self._shares_tables(event):
@@ -185,7 +238,9 @@ class _Timer:
             action = on_second(event.action) if has_second else event.action
             for start in self._starts_for(event):
                 has_work = any(start.snapshot is other.snapshot for other in self._work)
-                yield from self._with_request(start, event, action, number + (not has_work))
+                status = event.status if start.snapshot is event.before and not start.request else None
+                logged_in = replace(start, credentials=event.credentials)
+                yield from self._with_action(logged_in, str(event), action, number + (not has_work), status)
 
     def _starts_for(self, event: Event) -> list[_Start]:
         """Return the nearest state in which the timer has work, and the one in which the request was recorded."""
@@ -215,21 +270,21 @@ class _Timer:
             f"{name}, in turn", subject, in_turn.script, (on_one,), Round.WRITES, only_doubles=True
         )
 
-    def _with_request(self, start: _Start, event: Event, request: Action, number: int) -> Iterator[Variation]:
+    def _with_action(
+        self, start: _Start, partner: str, request: Action, number: int, status: str | None = None
+    ) -> Iterator[Variation]:
         tick = self._ticks[0]
-        start = replace(start, credentials=event.credentials)
         script = partial(self._script, start)
-        is_as_recorded = start.snapshot is event.before and not start.request
         references = (
-            Reference(script([request, tick, tick], status=event.status if is_as_recorded else None)),
+            Reference(script([request, tick, tick], status=status)),
             Reference(script([tick, request, tick])),
             Reference(script([request, tick]), gives_way=True),
             Reference(script([tick, tick]), gives_way=True),
         )
-        name = f"{self._name} races {event} {start.name}".strip()
+        name = f"{self._name} races {partner} {start.name}".strip()
         race = Variation(name, f"{tick.role}+{request.name}", references[0].script, references, number)
         yield self._paused(replace(race, name=f"{name}, and the timer"), start, [tick, request, tick])
-        yield self._paused(replace(race, name=f"{name}, and the request"), start, [request, tick, tick])
+        yield self._paused(replace(race, name=f"{name}, and the other"), start, [request, tick, tick])
 
     def _paused(
         self, race: Variation, start: _Start, actors: Sequence[Tick | Action], steps: int = 1

@@ -1,4 +1,4 @@
-"""A gym whose bugs only production shows. FIXED=1 mends all of them, and TIMER=1 starts its timer."""
+"""A gym whose bugs only production shows. FIXED=1 mends all of them, and TIMER says how many timers run."""
 
 import json
 import os
@@ -75,17 +75,20 @@ def gifts(_, event):
     return 202, {}
 
 
-def bill():
+def bill(limit=100):
     with connect() as db:
-        for order in db.execute(f"SELECT id FROM orders WHERE state = 'open'{LOCK}").fetchall():
+        for order in db.execute(
+            f"SELECT id FROM orders WHERE state = 'open' LIMIT %s{LOCK}", [limit]
+        ).fetchall():
             db.execute("INSERT INTO invoices (order_id) VALUES (%s)", order)
             db.execute("UPDATE orders SET state = 'billed' WHERE id = %s", order)
 
 
-def timer():
+def timer(number):
+    time.sleep(number / 4)
     while True:
         time.sleep(0.5)
-        bill()
+        bill(limit=100 + number)
 
 
 def setup():
@@ -118,8 +121,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 def serve():
-    if os.environ.get("TIMER"):
-        threading.Thread(target=timer, daemon=True).start()
+    for number in range(int(os.environ.get("TIMER", "0"))):
+        threading.Thread(target=timer, args=[number], daemon=True).start()
     ThreadingHTTPServer((os.environ["HOST"], int(os.environ["PORT"])), Handler).serve_forever()
 
 

@@ -79,6 +79,8 @@ SCENES = {
     "timer and request": Scene(
         "env.TIMER = 1\ntimers = true", f"{ORDER}; {CANCEL}", "timers", "timer:api+POST /cancel:"
     ),
+    "timers that begin alike": Scene("env.TIMER = 2\ntimers = 1", ORDER, "timers", "timer:api+api:invoices"),
+    "timer and task": Scene(f"env.TIMER = 1\ntimers = 1\n{TASK}", ORDER, "timers", "timer:api+bill:invoices"),
     "two tasks": Scene(TASK, ORDER, "bill+bill", "serial:bill+bill:invoices"),
     "task and request": Scene(TASK, f"{ORDER}; {CANCEL}", "'POST /cancel+bill'", "serial:POST /cancel+bill:"),
 }

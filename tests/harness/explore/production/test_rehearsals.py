@@ -2,18 +2,24 @@
 
 from dataclasses import replace
 from itertools import count, permutations
+from unittest.mock import Mock
 
 import pytest
 
 from crosswind.harness.explore.judgement import experiments as do
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, Rules
-from crosswind.harness.explore.judgement.production.deliveries import redeliveries, reorderings
+from crosswind.harness.explore.judgement.production.deliveries import redeliveries, reorderings, repeated_jobs
+from crosswind.harness.explore.judgement.production.instances import Replay
 from crosswind.harness.explore.judgement.production.judging import Judge, Unplayable
+from crosswind.harness.explore.judgement.production.playing import Played
+from crosswind.harness.explore.judgement.production.rule import Yardstick
 from crosswind.harness.explore.judgement.production.scripts import Event, Rehearsal
+from crosswind.harness.explore.judgement.production.tasks import Tasks
 from crosswind.harness.explore.judgement.session import Session
 from crosswind.harness.explore.judgement.settings import Settings
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.state import Change, Masks, Snapshot
+from crosswind.harness.explore.state.noise import Noise
 from crosswind.reports.exploration.finding import Rule
 
 
@@ -164,3 +170,34 @@ def test_neighbours_with_one_row_are_swapped_first():
     first, second, third = Fake(append).record("abc")
     events = [first, second, replace(third, work=second.work)]
     assert reorderings(events, events).variations[0].name == "c (request 3) overtakes b (request 2)"
+
+
+def test_a_job_comes_again_after_each_later_request_with_all_before_it():
+    events = Fake(overwrite).record("abc")
+    variations = repeated_jobs(events[:1], events, "worker").variations
+    played = [[move.event.number for move in variation.script.moves[:-1]] for variation in variations]
+    assert sorted(played) == [[1], [1, 2], [1, 2, 3]]
+
+
+def test_each_distinct_read_surrounds_a_write_even_if_it_counts_its_views():
+    write, *others = Fake(append).record("abcdefgh")
+    reads = [replace(event, is_read=True, content=min(event.number, 7)) for event in others]
+    assert len(Replay([write, *reads], restores=False).reads_of(write)) == 6
+
+
+@pytest.mark.parametrize(("second", "differs"), [('{"id": 8}', True), ('{"id": 7, "known": true}', False)])
+def test_a_second_reply_must_not_name_another_row(second, differs):
+    state = (Change("orders", "7", None, {"id": "7"}),)
+    replies = [("order", Reply(Answer.SUCCESS, "200", text)) for text in ('{"id": 7}', second)]
+    yardstick = Yardstick(Rehearsal((), rule=Rule.REDELIVERY, plan=None), Rules(), Noise())
+    match = yardstick.match(Played(replies, [state], state), Played(replies[:1], [state]))
+    assert bool(match.differences) is differs
+
+
+def test_a_task_races_itself_in_each_kind_of_its_work():
+    events = Fake(overwrite).record("ab")
+    work = {event.after: (Change(event.action.name, "1", None, {"id": "1"}),) for event in events}
+    bench = Mock(rules=Rules(), noise=Noise())
+    bench.run = lambda _, start: do.Run((Reply(Answer.SUCCESS),), work.get(start, ()))
+    first, second, *_ = Tasks([Action("nightly", None)], lambda _: events, print).races([])
+    assert {first.locate(bench).start, second.locate(bench).start} == work.keys()
