@@ -241,6 +241,10 @@ class Chooser:
         if example in self._replayed:
             return case
         missing_work = _expect_work(example, bench)
+        # A poll that was just under way may have hidden from the first replay that this request queues work.
+        if missing_work and example.recorded.at_reply:
+            bench.await_polls(example.action)
+            missing_work = _expect_work(example, bench)
         # The missing work may have been a timer's. So learn what changes without a request, unless that is known
         # already. It may also have been late, and another replay costs far less than a restart.
         if missing_work:

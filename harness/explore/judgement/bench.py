@@ -11,7 +11,7 @@ from crosswind.harness.explore.judgement.experiments import Run
 from crosswind.harness.explore.judgement.learning import runs
 from crosswind.harness.explore.judgement.learning.recovery import take
 from crosswind.harness.explore.judgement.model.habits import Habits
-from crosswind.harness.explore.judgement.model.lessons import NeedsRestart, Step, Steps
+from crosswind.harness.explore.judgement.model.lessons import AwaitsPolls, NeedsRestart, Step, Steps
 from crosswind.harness.explore.judgement.session import Session
 from crosswind.harness.explore.state import Snapshot, Stores
 
@@ -58,6 +58,10 @@ class Bench:
 
     def restart(self) -> None:
         self._session.run(take(self._habits, self._case, Step.RESTART))
+
+    def await_polls(self, action: Action) -> None:
+        """Let each run of an action last until the polls for its tables have come."""
+        self._session.append(AwaitsPolls(action.name))
 
     def always_restart(self, action: Action) -> None:
         """Restart the programs before each run of an action from now on, also in its races."""
