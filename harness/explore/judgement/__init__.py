@@ -3,7 +3,7 @@
 The package has three parts, and each can be understood and tested without the others:
 
     observe   `executor/` performs an experiment (`experiments.py`), and returns an immutable `Observation`.
-              Nothing else touches the application, sleeps, or reads the monotonic clock.
+              `model/`, `rules/`, `learning/` and `trials/` never touch the application, and never sleep.
     fit       `model/` makes all that is known of the application from the log of these observations: which values
               vary, what timers write, how long to wait, and what a reset needs. Only `Model.fit` changes the model.
     judge     `rules/` and `confirmation.py` are pure functions from evidence and the model to a verdict.
@@ -29,17 +29,18 @@ The way from a request to the report
 3. Before its first trial, a case gets a few *controls*, which are runs without faults (`learning/preparing.py`).
    The `Expected` of the case is fitted from them (`model/expected.py`).
 4. `CaseRunner` (`runner.py`) hands each trial to `loop.settle`, the one loop. That makes a run of the trial
-   (`trials/fault.py` or `trials/race.py`), and the run hands its evidence to the rules (`rules/__init__.py`).
+   (`trials/fault.py` or `trials/race.py`), and the run hands its evidence to the rules (`rules/__init__.py`). If a
+   rule needs more evidence, such as a retry, `trials/gathering.py` gets it, and asks the rules again.
 5. A run that passes is done. One with a `Finding` is owed another control (`trials/running.py`). If that control
    changes what is expected, the trial begins anew. The loop's budget limits how often.
-6. The same loop then repeats the trial and its control in turn, until `confirmation.confirm` can tell the finding
-   from chance.
-7. `CaseSource` adds the trial to the `Judgement`, from which the report is written. After the search,
+6. `CaseRunner.confirm` enters the same loop again. It repeats the trial and its control in turn, until
+   `confirmation.confirm` can tell the finding from chance.
+7. `CaseSource` adds the trial to the `Judgement`, from which `reports/exploration/` writes the report. After the search,
    `late_watch.py` looks for work that timers do much later.
 
 `production/` varies the recording itself: it repeats and reorders deliveries, and adds instances, timers and tasks.
+Its variations are judged by `production/rule.py`.
 
-To add a rule, write a function like `rules.alive.answers_despite_fault`, give it a name in the enum `Rule`, and list
-it in `rules/__init__.py`. Its findings get their controls and their confirmation from the loop. To add a kind of
-trial, compose the existing experiments as `trials/race.py` does, and call it from `trials.running.run_trial`.
+The docstring of `rules/` says how to add a rule. To add a kind of trial, compose the existing experiments as
+`trials/race.py` does, and call it from `trials.running.run_trial`.
 """

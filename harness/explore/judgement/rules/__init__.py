@@ -1,7 +1,21 @@
 """The rules. Each is a pure function of a trial's evidence and of what is expected.
 
 A rule returns None if it has nothing to say, a `Verdict` with a finding or with notes, or a `Need` for more evidence.
-To add one, write such a function and list it here.
+`evidence.py` defines these. A finding gets its controls and its confirmation from the loop.
+
+To add a rule:
+
+1. Add its name to the enum `Rule` in `reports/exploration/finding.py`.
+2. Write the function. For a wrong reply, return `Verdict(Finding(Rule.NAME, expected.case.name, sentence))`.
+   For wrong rows, follow `refused.py`.
+3. List it below. The first finding hides those of later rules, so put a minor rule last.
+4. If the finding is not about rows, give it a rank in `_harm_without_rows` (`reports/exploration/rank.py`).
+
+A test needs no server. It fits what is expected from one control, and writes the evidence itself:
+
+    log = [CaseBegins(case), Control(case.title, case.actions, Run((good_reply,), state))]
+    expected = fit(log, Settings.of(Rules(), Options(seed=1))).cases[case.title]
+    judge(FAULT_RULES, FaultEvidence(Point("close", "api", "db", "INSERT orders"), reply, ()), expected)
 """
 
 from __future__ import annotations
