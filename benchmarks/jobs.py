@@ -4,7 +4,8 @@ The cluster is that of `crosswind cluster up`: three nodes, four workers, TLS an
 otherwise, there is no delay between clouds. A time is that of the whole command `crosswind cluster submit`, with the
 input already in the store and the workers warmed up. Each result is compared with that of a plain loop.
 
-The input consists of copies of one file, whose words are drawn from 50,000 by Zipf's law.
+The input consists of copies of one file. Its vocabulary has 50,000 words, of which a few are common and most are
+rare (Zipf's law).
 """
 
 from __future__ import annotations
