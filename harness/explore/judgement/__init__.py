@@ -35,7 +35,7 @@ The way from a request to the report
    changes what is expected, the trial begins anew. The loop's budget limits how often.
 6. `CaseRunner.confirm` enters the same loop again. It repeats the trial and its control in turn, until
    `confirmation.confirm` can tell the finding from chance.
-7. `CaseSource` adds the trial to the `Judgement`, from which `reports/exploration/` writes the report. After the search,
+7. `CaseSource` adds the trial to the `Judgement`, from which `reports/exploration/` writes the report. Afterwards,
    `late_watch.py` looks for work that timers do much later.
 
 `production/` varies the recording itself: it repeats and reorders deliveries, and adds instances, timers and tasks.
