@@ -25,7 +25,7 @@ class Banks(Workload):
 
     name = "bank"
     use = "transactions over several rows, and snapshots of them"
-    finds = "transfers that happen by halves, and reads in the middle of one"
+    finds = "transfers that change only one account, and reads in the middle of one"
     proves = "every read shows the same sum"
     methods = frozenset({"transfer", "balances"})
     answers = ("balances",)

@@ -29,7 +29,7 @@ class Registers(Keyed, Deleting):
     """
 
     name = "register"
-    use = "a key-value store; needs the least of a client"
+    use = "a key-value store; needs the simplest client"
     finds = "stale reads, lost writes, deleted keys that come back, and compare-and-sets that replace another value"
     proves = "each key is linearizable"
     checkers: tuple[str, ...] = ("committed-log", "at-most-once", "linearizability")

@@ -226,7 +226,7 @@ OPTIONS = (
     Option(
         "ssh", str, False, "run each node on a machine of its own: names that `ssh` knows, such as n1,n2,n3"
     ),
-    Option("stretch", _number(float, "a number"), True, "make faults so many times as long (default 1)"),
+    Option("stretch", _number(float, "a number"), True, "multiply the faults' length (default 1)"),
     Option("fail-fast", _yes, True, "end a run at its first violation", switch=True),
     Option(
         "leave-running", _yes, True, "keep the cluster of a run that does not pass, until Ctrl-C", switch=True

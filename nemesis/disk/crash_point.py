@@ -77,7 +77,7 @@ class CrashPoint(BaseNemesis):
 
     def __init__(self, harm: str = "") -> None:
         self.name = f"crash-point-{harm}" if harm else "crash-point"
-        self.about = About(_ABOUT[harm], "the disk stood at the call")
+        self.about = About(_ABOUT[harm], "the disk held the call")
         counts_as, weight = _IN_HUNTS[harm]
         # The nemesis without a fixed kind of crash `mixes` the other four.
         self.does = replace(_DOES, mixes=not harm, counts_as=counts_as, hunt_weight=weight)
