@@ -19,7 +19,7 @@ from crosswind.harness.explore.judgement.blind_spots import note_unjudged
 from crosswind.harness.explore.judgement.case_facts import note_case
 from crosswind.harness.explore.judgement.learning.controls import without_timers
 from crosswind.harness.explore.judgement.messages import Call, calls_of
-from crosswind.harness.explore.judgement.model.lessons import Confirmed
+from crosswind.harness.explore.judgement.model.lessons import Confirmed, Step
 from crosswind.harness.explore.judgement.planner import CasePlanner
 from crosswind.harness.explore.judgement.rules.under_fault import repairable_tables
 from crosswind.harness.explore.judgement.runner import CaseRunner
@@ -53,7 +53,7 @@ from crosswind.reports.exploration.result import (
 _OPENING_ORDERS = 4
 # By so many rounds the later trials of a case with a finding are put off, since most would show it again.
 _AFTER_A_FINDING = 2
-# The same for a case that needs a restart with each reset. One of its trials takes as long as dozens of others.
+# The same for a case that needs restarts. One of its trials takes as long as dozens of others.
 _WITH_RESTARTS = 3
 # For estimates: the trials of a case in the first round, and as how many trials its learning counts.
 _USUAL_TRIALS, _LEARNING_TRIALS = 4, 2
@@ -124,6 +124,8 @@ class CaseSource:
         self.entry = CaseResult(case.title, [it.name for it in case.actions])
         self._source: FaultSource | RaceSource | None = None
         self.is_closed = self._has_finding = False
+        # Whether only a restart has brought the application back during one of its trials. That tends to recur.
+        self._has_needed_restart = False
         self.watched_trials: dict[Point, WatchedTrial] = {}
         # The failures that did not come back once the timers of other trials were ended.
         self._dismissed: list[tuple[Plan, Attempt]] = []
@@ -142,7 +144,7 @@ class CaseSource:
         delay = 0
         if self._has_finding:
             delay += _AFTER_A_FINDING
-        if self._model.habits.needs_restart(self.case):
+        if self._has_needed_restart or self._model.habits.needs_restart(self.case):
             delay += _WITH_RESTARTS
         if not self.case.is_likely:
             return number + delay + 1
@@ -183,12 +185,25 @@ class CaseSource:
         if self.is_race:
             judged = (it.change for run in expected.serial for it in expected.comparison.view(run.state))
             has_files = any(it.store in ("file", "sqlite") for it in judged)
-            return RaceSource(runner, result, progress, options, ends_at_failure=False, has_files=has_files)
+            return RaceSource(
+                runner,
+                result,
+                progress,
+                options,
+                ends_at_failure=False,
+                has_files=has_files,
+                has_restarts=self._model.habits.needs_restart(self.case),
+            )
         planner = CasePlanner(runner, result, is_thinned=shared.is_thinned)
         return FaultSource(runner, planner, shared.selection, result, progress, options, shared.costs)
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
-        return self._timed(partial(self._attempt, plan, made))
+        memory = self._model.habits.memory
+        recovery_count = len(memory.recoveries)
+        attempt = self._timed(partial(self._attempt, plan, made))
+        new_cures = [memory.cures[symptom] for symptom in memory.recoveries[recovery_count:]]
+        self._has_needed_restart |= Step.RESTART in new_cures
+        return attempt
 
     def _attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
         """Make the first attempt, and again on fresh programs if late work of another trial may have failed it."""

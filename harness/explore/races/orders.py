@@ -145,6 +145,7 @@ class Orders:
     by_rounds: whether likely orders go before those with fewer switches
     draws: shuffles the rounds after the first
     has_files: whether the actors change files, which they may do after any step
+    has_restarts: whether each run needs a restart, so that an order with many samples is too slow for the first round
     assumed: the orders for the last round, until the source takes them
     """
 
@@ -157,12 +158,14 @@ class Orders:
         by_rounds: bool = False,
         draws: Random | None = None,
         has_files: bool = False,
+        has_restarts: bool = False,
     ) -> None:
         """Begin with the first order, unless the orders are those of the recovery from `fault`.
 
         most_switches: orders with more switches are dropped
         """
         self._has_files = has_files
+        self._has_restarts = has_restarts
         self.assumed = list[Order]()
         self._by_rounds = by_rounds
         self._random = draws
@@ -434,7 +437,7 @@ class Orders:
                 yield replace(order, assumption=_NO_TRIGGER)
             elif self._has_files:
                 # No proxy orders the accesses to files, so two first steps at once belong to the first round.
-                yield replace(order, is_likely=index == 0)
+                yield replace(order, is_likely=index == 0 and not self._has_restarts)
             elif any(step.request and step.request.facts["autocommits"] for step in (choice, other)):
                 yield order
             else:

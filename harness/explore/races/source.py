@@ -88,6 +88,7 @@ class RaceSource:
         *,
         ends_at_failure: bool,
         has_files: bool = False,
+        has_restarts: bool = False,
     ) -> None:
         self._runner = runner
         self._result = result
@@ -100,7 +101,12 @@ class RaceSource:
         account = Account() if self._single else result.account
         draws = options.draws(result.scenario)
         self._orders = Orders(
-            options.switches, account, by_rounds=not ends_at_failure, draws=draws, has_files=has_files
+            options.switches,
+            account,
+            by_rounds=not ends_at_failure,
+            draws=draws,
+            has_files=has_files,
+            has_restarts=has_restarts,
         )
         self._fault_plans: deque[Plan] = deque()
         # {(a fault, the turns until it hit): the orders that go on from there}

@@ -83,8 +83,8 @@ def test_a_crash_comes_late_if_the_start_is_slow():
     assert costs.delay(crash) == 0
 
 
-def first_round(programs, alike):
-    orders = Orders(1, Account(), by_rounds=True)
+def first_round(programs, alike, **options):
+    orders = Orders(1, Account(), by_rounds=True, **options)
     tried = []
     while orders.likely:
         order = orders.take()
@@ -95,6 +95,14 @@ def first_round(programs, alike):
         orders.tried(order, trace.choices)
         tried.append(order.beginning)
     return orders, tried
+
+
+@pytest.mark.parametrize("has_restarts", [False, True])
+def test_a_sampled_order_waits_for_a_later_round_if_each_sample_needs_a_restart(has_restarts):
+    program = [("stock", False), ("stock", True)]
+    orders, tried = first_round([program, program], [0, 0], has_files=True, has_restarts=has_restarts)
+    later = [orders.take().beginning for _ in range(len(orders))]
+    assert "A:1& B:1" in (later if has_restarts else tried)
 
 
 def test_the_first_round_switches_between_two_locks_unless_both_take_them_in_one_order():
