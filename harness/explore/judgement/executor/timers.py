@@ -52,6 +52,7 @@ class _Gate:
 
     openings: the timers to park. None: every request that nothing has prompted
     parked:   {number: request} of the timers that wait for their turn
+    running:  the timers whose run has begun and not ended
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -60,6 +61,7 @@ class _Gate:
         self._app = cluster.app
         self.openings: Collection[Tick] | None = ()
         self.parked: dict[int, RequestReport] = {}
+        self.running: set[Tick] = set()
         self.open: list[RequestReport] = []
         self.moved_s = time.monotonic()
         self._due: list[RequestReport] = []
@@ -122,9 +124,19 @@ class _Gate:
         return arrivals
 
     def _opens_run(self, request: RequestReport) -> bool:
-        if request["source"] in self._prompted or request["label"].startswith(("COMMIT", "ROLLBACK")):
+        if request["label"].startswith(("COMMIT", "ROLLBACK")):
             return False
-        return self.openings is None or any(_opens(request, tick) for tick in self.openings)
+        is_prompted = request["source"] in self._prompted
+        if self.openings is None:
+            return not is_prompted
+        tick = next((tick for tick in self.openings if _opens(request, tick)), None)
+        if not tick:
+            return False
+        # A timer that is neither running nor parked may fire at any moment, also while another actor goes on.
+        is_asleep = tick not in self.running and not any(
+            _opens(other, tick) for other in self.parked.values()
+        )
+        return is_asleep or not is_prompted
 
     def pass_until(self, is_done: Callable[[], object], within_s: float) -> bool:
         """Let all pass that is not parked. Return whether the condition came true in time."""
@@ -291,7 +303,12 @@ class Turns:
         """Start an actor, and follow it."""
         if isinstance(actor, Tick):
             self._take(actor, self._await(actor))
+            self._gate.running.add(actor)
         else:
+            # The request may send the statement with which a timer begins, so that timer must be parked first.
+            for other in self._experiment.actors:
+                if isinstance(other, Tick) and other not in self._gate.running:
+                    self._await(other)
             self._request = self._begin(actor)
             self._gate.moved_s = time.monotonic()
         return self._follow([actor], pause_after, may_block=may_block)
@@ -321,6 +338,7 @@ class Turns:
                 if may_block:
                     return []
             elif all(self._has_ended(actor, parked_before) for actor in actors):
+                gate.running.difference_update(actors)
                 return []
             is_blocked = gate.has_lock_wait or any(
                 not self._has_ended(actor, ()) for actor in actors if isinstance(actor, Action)
@@ -329,7 +347,7 @@ class Turns:
                 if may_block:
                     return []
                 # A parked timer may have the connection or the lock that is needed.
-                for request in list(gate.parked.values())[:1]:
+                for request in list(gate.parked.values())[-1:]:
                     gate.release(request)
         raise _Stuck(f"a run did not end within {self._timeout_s:g} s")
 
