@@ -241,9 +241,9 @@ class Chooser:
         if example in self._replayed:
             return case
         missing_work = _expect_work(example, bench)
-        # A poll that was just under way may have hidden from the first replay that this request queues work.
+        # The recorded work came after the reply, perhaps from a timer that is not known as a poll.
         if missing_work and example.recorded.at_reply:
-            bench.await_polls(example.action)
+            bench.await_late_work(example.action, example.recorded.before)
             missing_work = _expect_work(example, bench)
         # The missing work may have been a timer's. So learn what changes without a request, unless that is known
         # already. It may also have been late, and another replay costs far less than a restart.

@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import TypeVar
 
 from crosswind.harness.explore.judgement.actions import Action, Case
-from crosswind.harness.explore.judgement.experiments import Run
+from crosswind.harness.explore.judgement.experiments import IDLE_S, Run
 from crosswind.harness.explore.judgement.learning import runs
 from crosswind.harness.explore.judgement.learning.recovery import take
 from crosswind.harness.explore.judgement.model.habits import Habits
-from crosswind.harness.explore.judgement.model.lessons import AwaitsPolls, NeedsRestart, Step, Steps
+from crosswind.harness.explore.judgement.model.lessons import Awaited, NeedsRestart, Step, Steps
 from crosswind.harness.explore.judgement.session import Session
 from crosswind.harness.explore.state import Snapshot, Stores
 
@@ -59,9 +59,10 @@ class Bench:
     def restart(self) -> None:
         self._session.run(take(self._habits, self._case, Step.RESTART))
 
-    def await_polls(self, action: Action) -> None:
-        """Let each run of an action last until the polls for its tables have come."""
-        self._session.append(AwaitsPolls(action.name))
+    def await_late_work(self, action: Action, start: Snapshot | None) -> None:
+        """Watch one run of an action for longer than usual, so that later runs wait for its late work."""
+        self._session.append(Awaited((action,)))
+        self._session.run(runs.run(self._habits, replace(self._case, start=start), [action], linger_s=IDLE_S))
 
     def always_restart(self, action: Action) -> None:
         """Restart the programs before each run of an action from now on, also in its races."""

@@ -130,13 +130,6 @@ class Awaited(Lesson):
     actions: tuple[Action, ...]
 
 
-@dataclass(frozen=True)
-class AwaitsPolls(Lesson):
-    """The recorded work of the action of this name went on after its reply, so a poll may find it."""
-
-    name: str
-
-
 class Step(StrEnum):
     """A way to bring an application back, the cheapest first."""
 

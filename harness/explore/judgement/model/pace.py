@@ -12,7 +12,6 @@ from crosswind.harness.explore.judgement.messages import late_writes, may_have_w
 from crosswind.harness.explore.judgement.model.job_rows import JobRows
 from crosswind.harness.explore.judgement.model.lessons import (
     Awaited,
-    AwaitsPolls,
     CameOnce,
     Kind,
     LateKindsExamined,
@@ -67,8 +66,6 @@ class Pace:
                     self._pauses[action].pop((kind, True), None)
             case LateKindsExamined(kinds):
                 self._examined |= kinds
-            case AwaitsPolls(name):
-                self.queuing.add(name)
             case Awaited(actions):
                 self.awaited.update(actions)
 
