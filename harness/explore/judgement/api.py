@@ -276,6 +276,10 @@ def _search(
             for rehearsal in rehearsals.values():
                 result.first_round_done &= not rehearsal.owes_first_round
                 rehearsal.close()
+            if result.first_round_s and not result.first_round_done:
+                # The estimate lacks the time for the late watch, and must not name a limit that was too short.
+                limit_s = application.settings.options.time_limit_s or 0
+                result.first_round_s = max(result.first_round_s, 1.2 * limit_s)
             for source in sources:
                 source.close()
             late_watch.close()
