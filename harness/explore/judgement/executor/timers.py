@@ -340,9 +340,8 @@ class Turns:
             elif all(self._has_ended(actor, parked_before) for actor in actors):
                 gate.running.difference_update(actors)
                 return []
-            is_blocked = gate.has_lock_wait or any(
-                not self._has_ended(actor, ()) for actor in actors if isinstance(actor, Action)
-            )
+            # Only a call can wait within the timer's process. A command that is silent may still be loading.
+            is_blocked = gate.has_lock_wait or any(map(_is_call, gate.open))
             if is_blocked and gate.silence_s > _BLOCKED_S:
                 if may_block:
                     return []
