@@ -56,7 +56,7 @@ def test_it_starts_ten_containers_of_its_own(running: Running) -> None:
     )
     assert running.project not in ("crosswind", "")
     running.online(cluster.workers)
-    states = running.run(cluster.worker_states())
+    states = running.until(cluster.worker_states, lambda answer: answer is not None)
     assert states["node"] == running.leader()
     assert sorted(states["workers"]) == sorted(cluster.workers)
     for node in cluster.nodes:
