@@ -8,18 +8,20 @@ from dataclasses import dataclass
 _MIN_SEARCH_S = 5.0
 # A copy must have at least as long for trials as it needs to get ready, and never less than this.
 _MIN_USEFUL_S = 20.0
-# A case gets only its likeliest trials when it is begun. The rest of its first round takes about as long again.
-_FIRST_ROUND_FACTOR = 2
+# A case gets only its likeliest trials when it is begun. In benchmarks/applications, all its trials take at least so
+# many times as long.
+_WHOLE_CASE_FACTOR = 10
 
 
 @dataclass(frozen=True, slots=True)
 class Situation:
-    """The leader's search so far, and the machine.
+    """The search so far, and the machine.
 
     ready_s:       how long the application took to start and to be recorded
     searched_s:    the time since then. left_s: the rest of the time limit
-    begun_cases, waiting_cases: the numbers of the first round's cases that have had a turn, and that have not
-    busy_cores:    the machine's average load during the search
+    begun_cases, waiting_cases: the numbers of the cases that have had a turn, and that have not
+    copies:        the number of copies that are searching, with the leader's
+    busy_cores:    the machine's recent load, with all these copies at work
     copy_bytes:    the memory that one copy of the application needs
     """
 
@@ -28,6 +30,7 @@ class Situation:
     left_s: float
     begun_cases: int
     waiting_cases: int
+    copies: int
     cores: float
     busy_cores: float
     free_bytes: float
@@ -39,15 +42,16 @@ class Situation:
 
 
 def further_copies(situation: Situation) -> int:
-    """Return how many further copies the first round needs and the machine has room for."""
+    """Return how many further copies the search needs and the machine has room for."""
     if situation.is_too_late or situation.searched_s < _MIN_SEARCH_S:
         return 0
-    case_s = _FIRST_ROUND_FACTOR * situation.searched_s / max(situation.begun_cases, 1)
+    case_s = _WHOLE_CASE_FACTOR * situation.searched_s / max(situation.begun_cases, 1)
     if case_s * situation.waiting_cases < situation.left_s:
         return 0
 
-    # The load of other programs counts as the leader's, so a busy machine gets no copies.
-    by_cores = round(situation.cores / max(situation.busy_cores, 0.1)) - 1
+    # The load of other programs counts as that of the copies, so a busy machine gets no more.
+    cores_per_copy = max(situation.busy_cores, 0.1) / situation.copies
+    by_cores = round(situation.cores / cores_per_copy) - situation.copies
     # An application grows while it runs, so half of the free memory stays free.
     by_memory = int(situation.free_bytes / 2 / situation.copy_bytes)
     return max(0, min(by_cores, by_memory, situation.waiting_cases))

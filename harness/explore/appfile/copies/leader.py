@@ -8,6 +8,7 @@ import os
 import signal
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -32,6 +33,8 @@ from crosswind.harness.explore.search.stopping import AT_CTRL_C, note_stop
 from crosswind.reports.exploration.judgement import Judgement
 
 _LOOK_S = 1.0
+# The load is the average over so many looks. A search is often idle for a second or two.
+_LOOKS_FOR_LOAD = 5
 
 
 @dataclass(slots=True)
@@ -123,51 +126,58 @@ class Leader(Team):
         pass
 
     def _lead(self, original: Original, progress: Progress) -> None:
-        """Wake the followers that are needed, and read their messages until all have ended."""
-        wanted = self._await_demand(progress) if self._is_automatic else len(self._processes)
+        """Wake followers whenever they are needed. A search that is busy at first may later spend its time waiting."""
+        if not self._is_automatic:
+            self._wake(len(self._processes), original, progress)
+            return
+        began_s = time.monotonic()
+        copy_bytes = _memory_of_children()
+        readings = deque([read_machine()], maxlen=_LOOKS_FOR_LOAD + 1)
+        while len(self._woken) < len(self._processes) and not self._is_over.wait(_LOOK_S):
+            # A copy that has no case yet does not show the load and the memory that it will need.
+            if not all(self._claims.owned_by(process.number) for process in self._woken):
+                readings.clear()
+            readings.append(read_machine())
+            if len(readings) <= _LOOKS_FOR_LOAD:
+                continue
+            situation = self._situation(progress, began_s, readings, copy_bytes)
+            if situation.is_too_late:
+                return
+            if wanted := further_copies(situation):
+                self._wake(wanted, original, progress)
+                readings.clear()
+
+    def _wake(self, wanted: int, original: Original, progress: Progress) -> None:
+        """Wake so many further followers, or all that are left."""
         cases = {case.title: case.is_likely for case in self._cases}
         with self._lock:
-            if self._is_over.is_set() or not wanted:
+            if self._is_over.is_set():
                 return
-            self._woken = self._processes[:wanted]
-            for process in self._woken:
+            processes = self._processes[len(self._woken) :][:wanted]
+            self._woken = [*self._woken, *processes]
+            for process in processes:
                 assignment = Assignment(
                     process.number, original, cases, self._claims, progress.limits.began_s
                 )
                 with contextlib.suppress(OSError):  # `_read` finds that it has died.
                     process.pipe.send(assignment)
-        _announce(progress, f"starting {_copies(len(self._woken))} of the application, to share the cases")
+        _announce(progress, f"starting {_copies(len(processes))} of the application, to share the cases")
+        threading.Thread(target=_listen, args=(processes, progress), name="listener", daemon=True).start()
 
-        while running := [process for process in self._woken if not process.has_ended.is_set()]:
-            ready_pipes = wait([process.pipe for process in running])
-            for process in running:
-                if process.pipe in ready_pipes:
-                    _read(process, progress)
-
-    def _await_demand(self, progress: Progress) -> int:
-        """Watch the search until it needs further copies, and return their number. Return 0 if it never does."""
-        at_start = read_machine()
-        copy_bytes = _memory_of_children()
-        while not self._is_over.wait(_LOOK_S):
-            situation = self._situation(progress, at_start, copy_bytes)
-            if situation.is_too_late:
-                break
-            if wanted := further_copies(situation):
-                return wanted
-        return 0
-
-    def _situation(self, progress: Progress, at_start: Reading, copy_bytes: float) -> Situation:
-        now = read_machine()
-        searched_s = now.at_s - at_start.at_s
-        owners = [self._claims.owner(case.title) for case in self._cases if case.is_likely]
+    def _situation(
+        self, progress: Progress, began_s: float, readings: Sequence[Reading], copy_bytes: float
+    ) -> Situation:
+        earlier, now = readings[0], readings[-1]
+        waiting_count = sum(self._claims.owner(case.title) is None for case in self._cases)
         return Situation(
-            ready_s=at_start.at_s - progress.limits.began_s,
-            searched_s=searched_s,
+            ready_s=began_s - progress.limits.began_s,
+            searched_s=now.at_s - began_s,
             left_s=progress.limits.left_s,
-            begun_cases=owners.count(LEADER),
-            waiting_cases=owners.count(None),
+            begun_cases=len(self._cases) - waiting_count,
+            waiting_cases=waiting_count,
+            copies=1 + len(self._woken),
             cores=now.cores,
-            busy_cores=(now.busy_s - at_start.busy_s) / searched_s,
+            busy_cores=(now.busy_s - earlier.busy_s) / (now.at_s - earlier.at_s),
             free_bytes=now.free_bytes,
             copy_bytes=copy_bytes,
         )
@@ -228,6 +238,15 @@ class Leader(Team):
                 INDEPENDENT_CHILDREN.remove(process.pid)
             self._folder.cleanup()
             scratch.clear()  # A follower that had to be killed has left its directories behind.
+
+
+def _listen(processes: Sequence[_Process], progress: Progress) -> None:
+    """Read the messages of some followers until all have ended."""
+    while running := [process for process in processes if not process.has_ended.is_set()]:
+        ready_pipes = wait([process.pipe for process in running])
+        for process in running:
+            if process.pipe in ready_pipes:
+                _read(process, progress)
 
 
 def _read(process: _Process, progress: Progress) -> None:
