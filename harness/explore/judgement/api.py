@@ -293,17 +293,24 @@ def _search(
         start_s = time.monotonic() - shared.progress.limits.began_s
         shared.team.begin([source.case for source in sources], shared.progress)
         late_watch = LateWatch(shared, sources)
+        all_sources: list[Source] = [*rehearsals.values(), *sources]
         try:
             search = TrialSearch(
-                [*rehearsals.values(), *sources],
+                all_sources,
                 result.seed,
                 shared.progress,
                 jobs,
                 has_time=late_watch.leaves_time,
+                # A race that is learned after a fault needs a restart first, to end the timers of that fault.
+                grouped=[source for source in sources if not source.is_race],
             )
             search.run()
             late_watch.run()
-            if search.has_trials_left:
+            was_cut_short = search.has_trials_left
+            if was_cut_short and late_watch.was_quiet:
+                # The watch may have left some of its time. Races can use that, since they need no watch.
+                search.resume([source for source in sources if source.is_race])
+            if was_cut_short and any(source.due() is not None for source in all_sources):
                 raise shared.progress.limits.time_is_up()
         finally:
             shared.progress.limits.lift()

@@ -20,6 +20,7 @@ class TrialSearch:
     Jobs make only first attempts. Everything else runs in this process while they are idle.
 
     has_time: tells whether another trial may begin. If not, the search ends once the trials under way are settled
+    grouped:  see `Queue`
     """
 
     def __init__(
@@ -30,9 +31,11 @@ class TrialSearch:
         jobs: Jobs | None = None,
         *,
         has_time: Callable[[], bool] = lambda: True,
+        grouped: Sequence[Source] = (),
     ) -> None:
         self._has_time = has_time
-        self._queue = Queue(sources, seed)
+        self._seed = seed
+        self._queue = Queue(sources, seed, grouped)
         self._progress = progress
         self._jobs = jobs or Jobs([])
         self._confirmed_symptoms: set[object] = set()
@@ -53,6 +56,12 @@ class TrialSearch:
         except KeyboardInterrupt:
             self._keep_unconfirmed()
             raise
+
+    def resume(self, sources: Sequence[Source]) -> None:
+        """Go on with only these sources, although `has_time` has ended the search. Raises Stopped at a limit."""
+        self._queue = Queue(sources, self._seed)
+        self._has_time = lambda: True
+        self.run()
 
     def _step(self, before: float) -> bool:
         """Do the next piece of work, for a round earlier than `before`. Return False if none is left."""

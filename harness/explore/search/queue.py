@@ -69,12 +69,13 @@ class Source(Protocol):
 
 
 class Queue:
-    """Chooses the source of the next trial."""
+    """Chooses the source of the next trial. grouped: the sources that take each turn before the others"""
 
-    def __init__(self, sources: Sequence[Source], seed: int) -> None:
+    def __init__(self, sources: Sequence[Source], seed: int, grouped: Sequence[Source] = ()) -> None:
         self._sources = sources
         self._seed = seed
         self._indices = {id(source): index for index, source in enumerate(sources)}
+        self._grouped = {self._indices[id(source)] for source in grouped}
         self._taken = Counter[tuple[int, float]]()  # {(a source's index, a round): the trials taken}
         self._heap: list[tuple[float, int, float, int]] = []  # the keys of `_key`
         self._waiting: set[int] = set()  # the indices of the sources in the heap
@@ -106,11 +107,13 @@ class Queue:
         return None
 
     def _key(self, index: int) -> tuple[float, int, float, int] | None:
-        """Return a source's round, its turn in that round, a random tie breaker and its index; or None if not due."""
+        """Return a source's round, its turn in that round, its place in that turn and its index; or None if not due."""
         round_number = self._sources[index].due()
         if round_number is None:
             return None
         if round_number <= END_OF_FIRST_ROUND:
             return round_number, 0, 0.0, index
         turn = self._taken[index, round_number] // (TURN if round_number < Round.ASSUMED else 1)
-        return round_number, turn, Random(f"{self._seed}/{int(round_number)}/{index}").random(), index
+        draw = Random(f"{self._seed}/{int(round_number)}/{index}").random()
+        place = draw if index in self._grouped else 1 + draw
+        return round_number, turn, place, index
