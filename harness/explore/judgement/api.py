@@ -45,6 +45,7 @@ from crosswind.harness.explore.search.jobs import Jobs, count_jobs
 from crosswind.harness.explore.search.loop import TrialSearch
 from crosswind.harness.explore.search.options import IN_ANOTHER_SHARD, Options
 from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.queue import Source
 from crosswind.harness.explore.state import StoreError, Stores
 from crosswind.harness.explore.state.stores import expect_drivers
 from crosswind.harness.scripted import App, Crashed, NoEffect, start

@@ -76,6 +76,11 @@ class LateWatch:
     def _trials(self) -> list[WatchedTrial]:
         return [it for source in self._sources for it in source.watched_trials.values()]
 
+    @property
+    def was_quiet(self) -> bool:
+        """Tell whether the watches have ended without a problem or late work, and no timer can still fire."""
+        return not (self._problem or self._saw_late_work or self._model.habits.memory.pending)
+
     def leaves_time(self) -> bool:
         """Tell whether another trial may begin, or whether the rest of the time limit is needed for the watches."""
         limits = self._shared.progress.limits
