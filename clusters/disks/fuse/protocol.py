@@ -27,6 +27,8 @@ ZERO_RANGE = 16
 FROM_CACHE = 1
 # A flag of WRITE: the file loses its setuid and setgid bits.
 DROP_PRIVILEGES = 4
+# The code of the notice that cached pages of a file are outdated.
+NOTIFY_INVAL_INODE = 2
 
 
 class Unsupported(OSError):
@@ -157,6 +159,8 @@ FORGET = struct.Struct("<Q")
 # count, -; FORGET_ONE for each
 BATCH_FORGET = struct.Struct("<II")
 FORGET_ONE = struct.Struct("<QQ")
+# node, offset, length
+INVALIDATE = struct.Struct("<Qqq")
 
 
 def initialised(request: memoryview) -> bytes:
@@ -175,6 +179,12 @@ def initialised(request: memoryview) -> bytes:
         0,  # the alignment of mappings, which is unused
         0,  # more flags, of which none is set
     )
+
+
+def drop_pages(node_id: int, offset: int, size_bytes: int) -> bytes:
+    """Return the notice that makes the kernel drop a part of a file from its cache. It answers no request."""
+    header = ANSWER.pack(ANSWER.size + INVALIDATE.size, NOTIFY_INVAL_INODE, 0)
+    return header + INVALIDATE.pack(node_id, offset, size_bytes)
 
 
 def names(request: memoryview) -> list[bytes]:

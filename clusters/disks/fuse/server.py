@@ -20,6 +20,7 @@ from crosswind.clusters.disks.flipped import Flipped
 from crosswind.clusters.disks.fuse import protocol, xattrs
 from crosswind.clusters.disks.fuse.calls import CALLS, is_mkstemp, name_call
 from crosswind.clusters.disks.fuse.protocol import Op, Set, Unsupported
+from crosswind.clusters.disks.fuse.refusals import Refusals
 from crosswind.clusters.disks.kinds import Kinds
 from crosswind.clusters.disks.node import ATIME, CTIME, MTIME, Node
 from crosswind.clusters.disks.points import Held, Points
@@ -70,6 +71,7 @@ class Server:
         self.is_used = self.hears_syncs = False
         self.points = Points()
         self._kinds = Kinds()
+        self._refusals = Refusals()
         self.lock = threading.Lock()  # while it is held, no request changes the tree
         self._nodes: dict[int, Node] = {}  # The nodes to which the kernel holds references, by their id.
         # {handle of an open directory: (name, node id, mode) of each entry}
@@ -129,7 +131,8 @@ class Server:
                 length = os.readv(device, [buffer])
             except BlockingIOError:
                 # No request is waiting. Sleep until one arrives, or until `stop` is readable.
-                if any(descriptor == stop for descriptor, _ in poll.poll()):
+                is_stopped = any(descriptor == stop for descriptor, _ in poll.poll())
+                if is_stopped and not self._refusals.are_under_way:
                     return
                 continue
             except OSError as error:
@@ -194,7 +197,7 @@ class Server:
             # The next request overwrites the buffer, so a request that waits needs a copy of its body.
             body_copy = memoryview(bytes(body))
             carry_out = partial(self._carry_out, device, request_id, op, node_id, body_copy, (uid, gid))
-            refuse = partial(_answer, device, request_id, errno.EIO)
+            refuse = partial(self._refuse, device, request_id, op, node_id, body_copy, errno.EIO)
             return Held(thread, carry_out, refuse)
 
         # If this request can be a crash point, it gets a name such as "rename dump.tmp".
@@ -224,7 +227,16 @@ class Server:
             arguments = (self._fault_changed, self._delay_s, device, request_id, execute)
             threading.Thread(target=self._answer_late, args=arguments, daemon=True).start()
         else:
-            _answer(device, request_id, error)
+            self._refuse(device, request_id, op, node_id, body, error)
+
+    def _refuse(
+        self, device: int, request_id: int, op: int, node_id: int, body: memoryview, error: int
+    ) -> None:
+        answer = partial(_answer, device, request_id, error)
+        if op == Op.WRITE:
+            self._refusals.refuse(device, node_id, body, answer)
+        else:
+            answer()
 
     def _answer_late(
         self,
@@ -423,6 +435,7 @@ class Server:
         _, offset, size_bytes = protocol.READ.unpack_from(body)
         if self.watched is not None and self.watched.is_in(node, offset, size_bytes):
             self.watched.was_read = True
+        self._refusals.note_cached(node.number)
         return os.pread(_content(node).fd, size_bytes, offset)
 
     def _write(self, node: Node, body: memoryview, caller: Who) -> bytes:
@@ -431,6 +444,7 @@ class Server:
             _drop_privileges(node)
         if self.watched is not None and self.watched.is_in(node, offset, size_bytes):
             self.watched.was_written = True
+        self._refusals.note_cached(node.number)
         start = protocol.WRITE.size
         written = self.tree.write(_content(node), offset, body[start : start + size_bytes])
         self.tree.touch(node)

@@ -383,6 +383,33 @@ def test_harms_and_their_end(disk: Disk, folder: Path) -> None:
     assert path.read_text() == "text\n"
 
 
+@pytest.mark.parametrize("fault", [Disk.fail, Disk.fill])
+def test_no_byte_of_a_refused_write_can_be_read(disk, folder, fault):
+    draw = Random(1)
+    content = bytes(4 * PAGE_BYTES)
+    with (folder / "file").open("w+b", buffering=0) as file:
+        file.write(content)
+        fault(disk)
+        for _ in range(20):
+            offset = draw.choice([0, 7, PAGE_BYTES - 2, PAGE_BYTES])
+            for size_bytes in draw.choices([4, PAGE_BYTES, 2 * PAGE_BYTES + 4], k=2):
+                with pytest.raises(OSError, match=r"Input/output error|No space"):
+                    os.pwrite(file.fileno(), b"x" * size_bytes, offset)
+            assert os.pread(file.fileno(), len(content), 0).count(b"x") == 0
+    assert disk.heal() == 40
+
+
+def test_no_byte_of_a_write_that_fails_at_its_crash_point_can_be_read(disk, folder):
+    path = folder / "file"
+    path.write_bytes(bytes(PAGE_BYTES))
+    disk.arm()
+    writing = subprocess.Popen(["sh", "-c", 'echo text 1<> "$0"', path])
+    assert "write" in disk.reached(10)
+    disk.release(fail=True)
+    assert writing.wait(10) != 0
+    assert path.read_bytes().strip(b"\0") == b""
+
+
 def test_a_flipped_bit(disk: Disk, folder: Path) -> None:
     path = folder / "file"
     path.write_bytes(b"text")
