@@ -112,3 +112,14 @@ def test_a_difference_within_a_secret_is_named_but_not_shown():
     (difference,) = compare(Masks(), found, expected)
     assert "(differs in a hidden part)" in difference.rows()[0]
     assert "hunter" not in str(difference.rows())
+
+
+@pytest.mark.parametrize(
+    ("stored", "differs"),
+    [("$P$BqT3.kZ0wLmN8xYv2Hc5Rj7uAe1Df.4", False), ("$P$", True), ("the-password-in-plain-text", True)],
+)
+def test_a_password_hash_may_have_dots_that_the_first_ones_lacked(stored, differs):
+    first_runs = [row("$P$B7hGk2Lw9QzXc4Vb6Nm1As3Df5Jp0Ru"), row("$P$BtY8uI2oP4aS6dF/gH0jK1lZ3xC5vB7")]
+    masks = Masks()
+    masks.learn(first_runs)
+    assert (masks.view(row(stored)) != masks.view(first_runs[0])) == differs
