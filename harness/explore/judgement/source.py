@@ -320,7 +320,11 @@ class CaseSource:
         return again if tables & self._model.repaired_tables(self.case.title) else None
 
     def symptoms(self, trial: Trial) -> set[object]:
-        return {*trial.finding.names} if trial.finding else set()
+        finding = trial.finding
+        if not finding:
+            return set()
+        # A finding's names leave out that the application has stopped working, if its data is wrong too.
+        return {*finding.names, *(part.name for part in finding.parts if part.rule is Rule.ALIVE)}
 
     def learn(self, plan: Plan, made: Attempt) -> None:
         assert self._source

@@ -10,6 +10,7 @@ from crosswind.harness.explore.judgement.model.lessons import NeedsRestart
 from crosswind.harness.explore.judgement.source import CaseSource
 from crosswind.harness.explore.judgement.team import Alone
 from crosswind.harness.explore.search.queue import END_OF_FIRST_ROUND, MIDDLE_OF_FIRST_ROUND, Round
+from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.result import Trial
 from tests.harness.explore.test_judgement_loop import VOTE, Poll, votes
 from tests.harness.explore.written import SETTINGS
@@ -77,3 +78,10 @@ def test_a_closed_case_is_not_due():
     source = new_source(RACE)
     source.is_closed = True
     assert source.due() is None
+
+
+def test_a_dead_application_is_a_new_symptom_beside_a_confirmed_difference():
+    symptoms = new_source(FAULTS).symptoms
+    doubled = Finding(Rule.ACKNOWLEDGED, "vote", "a vote counts twice", ["votes"])
+    also_dead = Finding(Rule.ALIVE, "api->db", "it keeps failing").beside(doubled)
+    assert symptoms(Trial(None, finding=also_dead)) > symptoms(Trial(None, finding=doubled))

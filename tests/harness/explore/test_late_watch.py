@@ -51,7 +51,7 @@ def explored(
         "mail": Smtp(),
         "api": crosswind.Program("{python} {here}/resending.py", port=8000, env=env),
     }
-    cases = [Case((posting(it),)) for it in names.split()]
+    cases = [Case(tuple(map(posting, name.split("+")))) for name in names.split()]
     rules = Rules(late_watch_s=watch_s, ignore=ignore, restart=restart)
     return explore_cases(
         roles, cases, rules, faults, title="t", command=lambda it: it.name, only=only, **options
@@ -272,6 +272,14 @@ def test_a_time_limit_keeps_time_for_the_watch(monkeypatch):
     assert result.stopped == "time_limit_s=1000 was used up"
     assert [case.name for case in result.cases] == ["resends_with_key"]
     assert verdict(result)[0] == "INCOMPLETE"
+
+
+@pytest.mark.long
+def test_only_races_get_the_time_that_the_watch_leaves(monkeypatch):
+    monkeypatch.setattr(late_watch.LateWatch, "leaves_time", lambda watch: False)
+    result = explored("shrugs shrugs+plain", None, only="", time_limit_s=1000)
+    assert {trial.case for trial in result.trials} == {"shrugs+plain"}
+    assert result.stopped == "time_limit_s=1000 was used up"
 
 
 @pytest.mark.long

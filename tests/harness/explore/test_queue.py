@@ -22,7 +22,7 @@ from crosswind.harness.explore.judgement.scenarios import cases_of
 from crosswind.harness.explore.races.orders import Orders
 from crosswind.harness.explore.search import progress
 from crosswind.harness.explore.search.options import Options
-from crosswind.harness.explore.search.queue import Queue, Round
+from crosswind.harness.explore.search.queue import TURN, Queue, Round
 from crosswind.harness.explore.search.stopping import Limits, Stopped
 from crosswind.harness.scripted.schedule import Schedule, Stage, Trace
 from crosswind.reports.account import Account
@@ -38,12 +38,12 @@ def in_own_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def drained(rounds, seed):
+def drained(rounds, seed, grouped=()):
     """Return (round, source) for each trial, in the order of the queue."""
     sources = [SimpleNamespace(place=at, left=deque(it)) for at, it in enumerate(rounds)]
     for source in sources:
         source.due = lambda left=source.left: left[0] if left else None
-    queue = Queue(sources, seed)
+    queue = Queue(sources, seed, [sources[place] for place in grouped])
     taken = []
     while source := queue.take():
         taken.append((source.left.popleft(), source.place))
@@ -62,6 +62,12 @@ def test_each_trial_comes_once_in_its_round_and_the_seed_orders_only_later_round
     assert [it for it, _ in taken] == [it for it, _ in everything]
     assert taken[:firsts] == everything[:firsts]
     assert taken == drained(rounds, seed) != drained(rounds, seed + 1)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_grouped_sources_take_each_turn_before_the_others(seed):
+    taken = drained([[Round.WRITES] * 2 * TURN] * 5, seed, grouped=[1, 3])
+    assert [place in (1, 3) for _, place in taken[::TURN]] == [True, True, False, False, False] * 2
 
 
 @pytest.mark.parametrize("faults", ["all", "crash", "lose-request", "hang"])
