@@ -11,13 +11,34 @@ import contextlib
 import os
 import threading
 from collections.abc import Callable
+from dataclasses import dataclass, replace
 from mmap import PAGESIZE
 
 from crosswind.clusters.disks.fuse import protocol
+from crosswind.clusters.disks.node import Node
 
 # If a write ends within a page that is not cached, the kernel locks that page until it has the answer. Dropping the
 # page waits for that lock, so the answer waits only this long. Such a page has nothing that a program could read.
 _DROPPED_WITHIN_S = 0.05
+
+
+@dataclass(frozen=True, slots=True)
+class _Range:
+    """The bytes of a file that a WRITE request covers. is_writeback: whether they were stored through mmap"""
+
+    node_id: int
+    start: int
+    end: int
+    is_writeback: bool
+
+    @classmethod
+    def of(cls, node_id: int, body: memoryview) -> _Range:
+        _, offset, size_bytes, flags, _, _, _ = protocol.WRITE.unpack_from(body)
+        return cls(node_id, offset, offset + size_bytes, bool(flags & protocol.FROM_CACHE))
+
+    def shares_page_with(self, other: _Range) -> bool:
+        first_page = max(self.start, other.start) // PAGESIZE
+        return self.node_id == other.node_id and first_page * PAGESIZE < min(self.end, other.end)
 
 
 class Refusals:
@@ -27,36 +48,54 @@ class Refusals:
     """
 
     def __init__(self) -> None:
-        self._threads: set[threading.Thread] = set()
-        # {node id: a page that was dropped, and is still not cached}. A program's retries there need not wait.
-        self._dropped_page: dict[int, int] = {}
+        self._under_way: list[_Range] = []
+        # {node id: the pages that were dropped, and are still not cached}. A program's retries there need not wait.
+        self._dropped_pages: dict[int, set[int]] = {}
 
     @property
     def are_under_way(self) -> bool:
-        return bool(self._threads)
+        return bool(self._under_way)
 
     def note_cached(self, node_id: int) -> None:
         """Note that the kernel may have cached more pages of a file."""
-        self._dropped_page.pop(node_id, None)
+        self._dropped_pages.pop(node_id, None)
 
     def refuse(self, device: int, node_id: int, body: memoryview, answer: Callable[[], None]) -> None:
         """Drop the cached pages of a WRITE request, and then call `answer`, possibly in another thread."""
-        _, offset, size_bytes, flags, _, _, _ = protocol.WRITE.unpack_from(body)
-        end = offset + size_bytes
-        if self._dropped_page.get(node_id) == end // PAGESIZE:
-            end -= end % PAGESIZE
+        refused = _Range.of(node_id, body)
+        dropped_pages = self._dropped_pages.setdefault(node_id, set())
+        last_page = (refused.end - 1) // PAGESIZE
+        if last_page in dropped_pages:
+            refused = replace(refused, end=refused.end - refused.end % PAGESIZE)
         # What a program has stored through mmap stays readable after a failed writeback, on a real disk too.
-        if end <= offset or flags & protocol.FROM_CACHE:
+        if refused.end <= refused.start or refused.is_writeback:
             answer()
             return
 
-        self._dropped_page[node_id] = (offset + size_bytes - 1) // PAGESIZE
-        notice = protocol.drop_pages(node_id, offset, end - offset)
-        thread = threading.Thread(target=self._drop_and_answer, args=(device, notice, answer), daemon=True)
-        self._threads.add(thread)
-        thread.start()
+        dropped_pages.add(last_page)
+        self._under_way.append(refused)
+        threading.Thread(target=self._drop_and_answer, args=(device, refused, answer), daemon=True).start()
 
-    def _drop_and_answer(self, device: int, notice: bytes, answer: Callable[[], None]) -> None:
+    def forced_writeback(self, node: Node, body: memoryview) -> memoryview | None:
+        """Return a WRITE request without the refused bytes if dropping their page has caused it, or else None.
+
+        Such a page also holds what a program has stored through mmap. No fault may hit this request, or that is lost.
+        """
+        write = _Range.of(node.number, body)
+        causes = [refused for refused in self._under_way.copy() if refused.shares_page_with(write)]
+        if not (write.is_writeback and causes and node.content):
+            return None
+        request = bytearray(body)
+        for refused in causes:
+            start = max(refused.start, write.start)
+            size_bytes = max(0, min(refused.end, write.end) - start)
+            old_bytes = os.pread(node.content.fd, size_bytes, start)
+            position = protocol.WRITE.size + start - write.start
+            request[position : position + len(old_bytes)] = old_bytes
+        return memoryview(request)
+
+    def _drop_and_answer(self, device: int, refused: _Range, answer: Callable[[], None]) -> None:
+        notice = protocol.drop_pages(refused.node_id, refused.start, refused.end - refused.start)
         dropping = threading.Thread(target=_notify, args=(device, notice), daemon=True)
         try:
             dropping.start()
@@ -64,7 +103,7 @@ class Refusals:
             answer()
             dropping.join()
         finally:
-            self._threads.remove(threading.current_thread())
+            self._under_way.remove(refused)
 
 
 def _notify(device: int, notice: bytes) -> None:

@@ -191,6 +191,12 @@ class Server:
 
         if op not in _REVEAL_NOTHING:
             self.is_used = True
+        if op == Op.WRITE and self._refusals.are_under_way:
+            with self.lock:
+                writeback = self._refusals.forced_writeback(self._nodes[node_id], body)
+            if writeback:
+                _answer(device, request_id, self._execute(op, node_id, writeback, (uid, gid)))
+                return
 
         def hold() -> Held:
             """Return the record of this request, with which it is later carried out or refused."""

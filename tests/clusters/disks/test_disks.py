@@ -410,6 +410,19 @@ def test_no_byte_of_a_write_that_fails_at_its_crash_point_can_be_read(disk, fold
     assert path.read_bytes().strip(b"\0") == b""
 
 
+def test_a_refused_write_keeps_what_mmap_has_stored_in_its_page(disk, folder):
+    path = folder / "file"
+    path.write_bytes(bytes(PAGE_BYTES))
+    with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+        mapped[:4] = b"kept"
+        disk.fill()
+        with pytest.raises(OSError, match="No space"):
+            os.pwrite(file.fileno(), b"refused", 8)
+        assert disk.heal() == 1
+        mapped.flush()
+    assert path.read_bytes().strip(b"\0") == b"kept"
+
+
 def test_a_flipped_bit(disk: Disk, folder: Path) -> None:
     path = folder / "file"
     path.write_bytes(b"text")
