@@ -24,8 +24,8 @@ _NUMBER = re.compile(r"(?:(?<!\w)-|(?<![^\W_]))\d+(?:\.\d+)?(?:[eE][-+]?\d+)?(?!
 _LONG = re.compile(r"[\w+/=-]{16,}", re.ASCII)
 # A long word as a URL spells it. A random signature has an escaped "+" or "/" in some runs, and none in others.
 LONG_IN_URL = re.compile(r"(?:[\w+/=~-]|%2[BF]|%3D|%7E){16,}", re.ASCII | re.IGNORECASE)
-# The salt or the digest in a password hash, as bcrypt writes them. They contain a dot in some runs, and none in others.
-_IN_PASSWORD_HASH = re.compile(r"(?<=\$)[\w./+=~%-]{16,}", re.ASCII)
+# A password hash of bcrypt or phpass. Its random part has a dot in some runs, and none in others.
+_PASSWORD_HASH = re.compile(r"(?P<method>\$(?:2[abxy]\$\d\d|[PHS])\$)[\w./]{31,}", re.ASCII)
 _PARAMETER = re.compile(r"""(?P<name>[?&](?:amp;)?[\w.-]+=)(?P<value>[^\s&#"'<>]+)""")
 _WORDS = re.compile(r"(?:[A-Z]?[a-z]{2,}+|[A-Z]{2,}+(?![a-z])|[-_/=]|(?<=[-_/=])\w{1,6}+(?![^\W_]))+")
 _FIRST_WORDS = re.compile(r"(?:[a-z]{3,}[-_/=])*")
@@ -353,7 +353,7 @@ class Masks:
             return "*"
         text = _UUID.sub("*", text)
         if level == _TOKENS:
-            text = _IN_PASSWORD_HASH.sub("*", text)
+            text = _PASSWORD_HASH.sub(r"\g<method>*", text)
             text = LONG_IN_URL.sub("*", text)
         return _NUMBER.sub("#", TIME.sub("#", text))
 

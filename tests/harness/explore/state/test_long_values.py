@@ -123,3 +123,10 @@ def test_a_password_hash_may_have_dots_that_the_first_ones_lacked(stored, differ
     masks = Masks()
     masks.learn(first_runs)
     assert (masks.view(row(stored)) != masks.view(first_runs[0])) == differs
+
+
+def test_a_name_with_a_dollar_and_a_dot_is_no_password_hash():
+    first_runs = [row(f"Jobs$Billing.chargeCard {signature}") for signature in PLAIN_SIGNATURES]
+    masks = Masks()
+    masks.learn(first_runs)
+    assert masks.view(row(f"Jobs$Billing.refundCard {PLAIN_SIGNATURES[0]}")) != masks.view(first_runs[0])
