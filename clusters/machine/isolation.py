@@ -10,6 +10,11 @@ from tempfile import gettempdir
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import namespaces, scratch
+from crosswind.clusters.machine.addresses import BLOCKS, NETWORK
+
+_HOSTS = Path("/etc/hosts")
+# So many addresses of each block get a name. More would slow down each lookup, which reads the whole file.
+_NAMED_SITES = 32
 
 
 def isolate(projects: Iterable[Path]) -> None:
@@ -31,10 +36,29 @@ def isolate(projects: Iterable[Path]) -> None:
         namespaces.unshare(kinds if is_admin else kinds | namespaces.USERS)
         namespaces.raise_loopback()
         _replace_folders(temporary, kept)
+        _name_own_addresses()
         if not is_admin:
             namespaces.drop_capabilities()
     except OSError as error:
         raise ClusterError(f"this machine allows no namespaces ({error.strerror})") from None
+
+
+def _name_own_addresses() -> None:
+    """Add the addresses of clusters to a private /etc/hosts, each as its own name.
+
+    Many servers look up the address on which they listen. If they asked a name server, that would look like the
+    beginning of a call to an outside host.
+    """
+    if not _HOSTS.exists():
+        return
+    addresses = [
+        f"{NETWORK}.{block}.{site}" for block in range(BLOCKS) for site in range(1, _NAMED_SITES + 1)
+    ]
+    lines = "".join(f"{address} {address}\n" for address in addresses)
+    private_hosts = Path(gettempdir(), "crosswind-hosts")
+    private_hosts.write_bytes(_HOSTS.read_bytes() + b"\n" + lines.encode())
+    private_hosts.chmod(0o644)
+    namespaces.bind(private_hosts, _HOSTS)
 
 
 def _needed_folders(projects: Iterable[Path], temporary: Iterable[Path]) -> set[Path]:

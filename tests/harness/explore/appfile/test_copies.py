@@ -227,3 +227,14 @@ def test_a_call_to_a_server_of_the_user_is_reported_from_a_copy_too(tmp_path):
 
     assert code == 2, output
     assert f"api was refused a connection to 127.0.0.1:{port}" in output.replace("localhost", "127.0.0.1")
+
+
+@pytest.mark.long
+def test_a_copy_that_looks_up_an_outside_host_has_a_gap(tmp_path):
+    only_on_the_copy = (
+        "os.register_at_fork(after_in_child=lambda: os.environ.update(RATES_HOST='rates.test'))"
+    )
+    _, output = explore(tmp_path, 18177, "yes", only_on_the_copy)
+
+    assert "api looked up a host name on a copy" in output
+    assert output.splitlines()[-1].startswith("INCOMPLETE")

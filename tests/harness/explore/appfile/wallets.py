@@ -37,6 +37,8 @@ class Handler(BaseHTTPRequestHandler):
         if "LEDGER" in os.environ:
             with socket.socket() as ledger:
                 ledger.connect_ex(("127.0.0.1", int(os.environ["LEDGER"])))
+        if "RATES_HOST" in os.environ:
+            socket.getfqdn(os.environ["RATES_HOST"])
         amount = store.hget(key, field)
         if amount is None:
             self.answer(404, {})
@@ -58,6 +60,7 @@ class Handler(BaseHTTPRequestHandler):
 
 with Path(f"/tmp/wallets-{os.getuid()}-{os.environ['PORT']}.lock").open("w") as lock:
     fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    # An HTTPServer would look up its own name, which is a gap on a copy without a network.
+    # Flask looks up its own address like this. That must not count as a call to an outside host.
+    socket.getfqdn(os.environ["HOST"])
     ThreadingTCPServer.allow_reuse_address = True
     ThreadingTCPServer(("", int(os.environ["PORT"])), Handler).serve_forever()
