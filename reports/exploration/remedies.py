@@ -123,7 +123,7 @@ def _cause_of_race(trial: Trial, excerpt: Sequence[Statement]) -> tuple[str, Seq
     rejected = rejected_write(trial)
     # The application may expect a rejection in one table, and have its race in another.
     if conflict and not (rejected and rejected.table == conflict.own_write.table):
-        return _remedy_for_conflict(conflict), [conflict.own_write, conflict.read]
+        return _remedy_for_conflict(trial, conflict), [conflict.own_write, conflict.read]
     if rejected and trial.steps:
         return _remedy_for_rejection(trial, rejected), [rejected, *([conflict.read] if conflict else [])]
     return "", [statement for statement in excerpt if statement.writes]
@@ -155,9 +155,11 @@ def _remedy_for_rejection(trial: Trial, rejected: Statement) -> str:
     return DUPLICATE_KEY if rejected.outcome == "duplicate key" else BROKEN_CONSTRAINT
 
 
-def _remedy_for_conflict(conflict: Conflict) -> str:
+def _remedy_for_conflict(trial: Trial, conflict: Conflict) -> str:
     read, missed_write, own_write = conflict
-    if _IGNORES_CONFLICT.search(own_write.text):
+    kinds = {part.kind for part in trial.finding.parts} if trial.finding else set()
+    has_both_rows = not kinds.isdisjoint({f"{own_write.table}:extra", f"{own_write.table}:doubled"})
+    if _IGNORES_CONFLICT.search(own_write.text) and not has_both_rows:
         return WORK_BESIDE_CONSTRAINT
     expects_to_be_first = only_inserts(own_write) or read.outcome in ("no row", "empty", "0")
     if expects_to_be_first and own_write.name == missed_write.name and own_write.protocol in SQL:

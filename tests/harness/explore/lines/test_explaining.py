@@ -132,6 +132,9 @@ def test_an_insert_that_ignores_conflicts_has_its_index_already():
     trial = trial_of("serial", f"A {READ}", f"B {READ}", f"B {insert}", f"A {insert}")
     assert remedies.cause_of(trial)[0] == remedies.WORK_BESIDE_CONSTRAINT
 
+    trial.finding.parts.append(Part("serial:pay:t", "t:extra", "the index has let both rows in"))
+    assert remedies.cause_of(trial)[0] == remedies.CHECK_THEN_WRITE
+
 
 def test_a_retry_that_a_key_has_rejected_needs_no_key():
     trial = trial_of("acknowledged", f"A {INSERT}!", f"A {INSERT}")
