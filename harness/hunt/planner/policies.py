@@ -40,6 +40,8 @@ from crosswind.reports.hunt.names import NO_FAULT
 
 # The shares of the runs, once each fault has had a turn.
 SHARES = {"pairs": 4, "deep": 2, "broad": 1}
+# In a hunt of this length, a run on five nodes is worth more than the last untried faults.
+_HAS_TIME_FOR_FIVE_S = 180.0
 
 Builder = Callable[[Tally, Random, Sequence[Candidate], float], Mix | None]
 _BUILDERS: dict[str, Builder] = {"broad": broad_mix, "pairs": pairs_mix, "deep": deep_mix}
@@ -91,15 +93,20 @@ def _is_turn_of_kills(now: Situation) -> bool:
 
 
 def _is_turn_of_five_nodes(now: Situation) -> bool:
-    """Tell whether five nodes are next. A quick system first gets two broad runs, which try most faults."""
+    """Tell whether five nodes are next. A quick system first gets broad runs, which try most faults."""
     tally = now.tally
     if not may_open(tally):
         return False
     if tally.costs.is_slow or not now.due_faults:
         return True
     # The untried faults must still get a run afterwards.
-    has_spare_time = now.max_s >= 4 * USUAL_S and not is_last_call(tally, now.candidates, now.max_s)
-    return tally.runs_begun("broad") >= 2 and has_spare_time
+    if now.max_s < 4 * USUAL_S:
+        return False
+    # A hunt that makes one run at a time would spend all its time on untried faults, and never get to five nodes.
+    if not tally.running_mixes and tally.space.options.time_s >= _HAS_TIME_FOR_FIVE_S:
+        broad_runs_first = 2 if now.max_s >= 9 * USUAL_S else 1
+        return tally.runs_begun("broad") >= broad_runs_first
+    return tally.runs_begun("broad") >= 2 and not is_last_call(tally, now.candidates, now.max_s)
 
 
 def _is_turn_of_shut_out_workloads(now: Situation) -> bool:

@@ -128,6 +128,11 @@ def test_five_nodes_are_partitioned_if_the_machine_holds_them():
     assert (third.nemeses, third.nodes) == (("partition",), 5)
 
 
+@pytest.mark.parametrize(("start_s", "time_s"), [(1, 240), (3, 180), (5, 300)])
+def test_a_quick_system_gets_five_nodes_although_faults_are_untried(start_s, time_s):
+    assert any(mix.nodes == 5 for mix in mixes(timed_hunt(start_s=start_s, time_s=time_s)))
+
+
 @pytest.mark.parametrize(
     ("costs", "reason"),
     [({"memory_share": 0.6}, "100% of the free memory"), ({"start_s": 36}, "60 s to start")],
