@@ -210,7 +210,8 @@ async def beside_dask(session: Session, rounds: int) -> Section:
     ratios = {style: ours_s[style] / dask_s[style] for style in programs}
     return Section(
         "Beside Dask",
-        f"Each time is the median of {rounds} word counts of {session.megabytes(FILES)}. Dask has four worker"
+        f"The job counts the words in {session.megabytes(FILES)} of text."
+        f" Each figure is the median of {rounds} runs. Dask has four worker"
         " processes with one thread each, which are started beforehand. They read the same object store"
         " directly, while our workers read it through the local cluster's proxies. In the first row, both"
         " programs handle one word at a time. In the second row, they count a batch of lines at once. Each row"
