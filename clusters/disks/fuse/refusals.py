@@ -22,7 +22,7 @@ from crosswind.clusters.disks.node import Node
 _DROPPED_WITHIN_S = 0.05
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class _Range:
     """The bytes of a file that a WRITE request covers. is_writeback: whether they were stored through mmap"""
 
