@@ -8,8 +8,8 @@ from dataclasses import dataclass
 _MIN_SEARCH_S = 5.0
 # A copy must have at least as long for trials as it needs to get ready, and never less than this.
 _MIN_USEFUL_S = 20.0
-# A case gets only its likeliest trials when it is begun. In benchmarks/applications, all its trials take at least so
-# many times as long.
+# A case gets only its likeliest trials when it is begun. All its trials are estimated to take so many times as long.
+# With a lower factor, Kinto in benchmarks/applications may get no copy. A higher one starts copies for short searches.
 _WHOLE_CASE_FACTOR = 10
 
 
