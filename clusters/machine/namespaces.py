@@ -11,6 +11,7 @@ import struct
 from pathlib import Path
 
 # From <linux/sched.h>, <linux/mount.h>, <linux/capability.h> and <linux/prctl.h>.
+DESCRIPTORS = 0x400
 MOUNTS = 0x20000
 NAMES = 0x4000000
 IPC = 0x8000000

@@ -29,6 +29,8 @@ FROM_CACHE = 1
 DROP_PRIVILEGES = 4
 # The code of the notice that cached pages of a file are outdated.
 NOTIFY_INVAL_INODE = 2
+# The ioctl that connects a newly opened device to the mount of another one.
+CLONE_DEVICE = 0x8004E500
 
 
 class Unsupported(OSError):

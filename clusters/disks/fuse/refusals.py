@@ -8,14 +8,18 @@ the same page has succeeded. No real file system does that, so the kernel is tol
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
+import struct
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from mmap import PAGESIZE
 
 from crosswind.clusters.disks.fuse import protocol
+from crosswind.clusters.disks.fuse.mounting import DEVICE
 from crosswind.clusters.disks.node import Node
+from crosswind.clusters.machine import namespaces
 
 # If a write ends within a page that is not cached, the kernel locks that page until it has the answer. Dropping the
 # page waits for that lock, so the answer waits only this long. Such a page has nothing that a program could read.
@@ -96,9 +100,11 @@ class Refusals:
 
     def _drop_and_answer(self, device: int, refused: _Range, answer: Callable[[], None]) -> None:
         notice = protocol.drop_pages(refused.node_id, refused.start, refused.end - refused.start)
-        dropping = threading.Thread(target=_notify, args=(device, notice), daemon=True)
+        sending = threading.Event()
+        dropping = threading.Thread(target=_notify, args=(device, notice, sending), daemon=True)
         try:
             dropping.start()
+            sending.wait()
             dropping.join(_DROPPED_WITHIN_S)
             answer()
             dropping.join()
@@ -106,6 +112,24 @@ class Refusals:
             self._under_way.remove(refused)
 
 
-def _notify(device: int, notice: bytes) -> None:
+def _notify(device: int, notice: bytes, sending: threading.Event) -> None:
+    """Send a notice to the kernel, and set `sending` just before. Call this in a thread of its own."""
+    with contextlib.suppress(OSError):  # A sandbox may forbid this. The pages must be dropped all the same.
+        _replace_with_clone(device)
+    sending.set()
     with contextlib.suppress(OSError):  # The kernel has forgotten the file, or the disk is unmounted.
         os.write(device, notice)
+
+
+def _replace_with_clone(device: int) -> None:
+    """Make the descriptor `device` a second channel to the same mount, in this thread only.
+
+    Not even SIGKILL ends a thread that waits for a locked page. If this process is killed, the kernel fails the
+    unanswered write, and so unlocks the page, as soon as the first channel is closed. A waiting thread that kept that
+    channel open would therefore wait forever, and so would the program that writes.
+    """
+    namespaces.unshare(namespaces.DESCRIPTORS)
+    # The kernel closes this thread's descriptors when the thread ends.
+    clone = os.open(DEVICE, os.O_RDWR)
+    fcntl.ioctl(clone, protocol.CLONE_DEVICE, struct.pack("I", device))
+    os.dup2(clone, device)

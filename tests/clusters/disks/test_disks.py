@@ -14,8 +14,9 @@ import socket
 import stat
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -479,6 +480,42 @@ def test_a_killed_disk_is_cleared_away(tmp_path: Path) -> None:
         with pytest.raises(ClusterError, match="already has a disk"):
             Disk(tmp_path)
     assert contents(tmp_path) == {"before": b"text"}
+
+
+# Each write ends within a new page, which the kernel locks until the disk has answered.
+REFUSED_AGAIN_AND_AGAIN = """
+import errno, itertools, os
+for page in itertools.count():
+    try:
+        os.pwrite(1, b"x", page * 4096 + 7)
+    except OSError as error:
+        if error.errno != errno.ENOSPC:
+            break
+"""
+
+
+def waits_for_a_page(pid):
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(OSError):  # The thread has ended.
+            if "(disk sleep)" in (thread / "status").read_text():
+                return True
+    return False
+
+
+def test_a_disk_that_is_killed_while_it_refuses_a_write_leaves_no_process_stuck(tmp_path):
+    with mount(tmp_path) as disk:
+        with (disk.path / "file").open("wb") as file:
+            disk.fill()
+            writer = subprocess.Popen([sys.executable, "-c", REFUSED_AGAIN_AND_AGAIN], stdout=file)
+        try:
+            deadline_s = time.monotonic() + 30
+            while not waits_for_a_page(disk.pid):
+                assert time.monotonic() < deadline_s
+            os.kill(disk.pid, signal.SIGKILL)
+            assert writer.wait(10) == 0
+        finally:
+            if writer.poll() is None:  # Only a forced unmount frees stuck processes.
+                subprocess.run(["umount", "--force", "--no-canonicalize", tmp_path], check=False)
 
 
 def test_a_killed_disk_of_another_user_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
