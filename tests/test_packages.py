@@ -47,7 +47,16 @@ def modules(package: str) -> list[Path]:
 
 @pytest.mark.parametrize("package", PACKAGES)
 def test_a_package_imports_only_what_the_table_allows(package: str) -> None:
-    shared = ("_bugs", "_log", "_moved", "_polling", "_records", "_secret_words", "_stored_texts")
+    shared = (
+        "_bugs",
+        "_log",
+        "_moved",
+        "_polling",
+        "_raft_messages",
+        "_records",
+        "_secret_words",
+        "_stored_texts",
+    )
     allowed = (*shared, package, *ALLOWED[package])
     for path in modules(package):
         for name in imports(path):
