@@ -15,6 +15,7 @@ MAX_SPEC_BYTES = 512 * 1024
 # The size of a job's spec without its splits, and of one part, as protobuf.
 MAX_HEADER_BYTES = 4096
 MAX_PART_BYTES = 512
+MAX_INPUT_SUMMARY_BYTES = 2048
 # Longer texts of a failure are shortened.
 MAX_MESSAGE_CHARACTERS = 300
 MAX_TRACEBACK_CHARACTERS = 8000
@@ -37,6 +38,8 @@ def spec_problem(spec: pb.JobSpec) -> str | None:
         return f"the job's id is {spec.id[:80]!r}; {error}"
     if not spec.bucket:
         return "the job names no bucket"
+    if spec.input.ByteSize() > MAX_INPUT_SUMMARY_BYTES:
+        return f"the summary of the job's input may take at most {MAX_INPUT_SUMMARY_BYTES} bytes"
     return _program_problem(spec.program) or _size_problem(spec) or _split_problem(spec)
 
 
@@ -53,9 +56,7 @@ def _size_problem(spec: pb.JobSpec) -> str | None:
     if not 1 <= spec.reducers <= MAX_REDUCERS:
         return f"the job has {spec.reducers} reducers; expected 1 to {MAX_REDUCERS}"
     if splits > MAX_SPLITS:
-        return (
-            f"the job has {splits} splits; expected at most {MAX_SPLITS}, so use larger splits or fewer files"
-        )
+        return f"the job has {splits} splits; expected at most {MAX_SPLITS}, so use larger splits"
     if splits * spec.reducers > MAX_SHUFFLE_PARTS:
         return (
             f"the job has {splits} splits and {spec.reducers} reducers; their product may be at most"
@@ -88,6 +89,8 @@ def result_problem(result: pb.Result) -> str | None:
         return f"a part's key and checksum may take at most {MAX_PART_BYTES} bytes"
     if max(result.bytes_read, result.bytes_written) >= 2**48 or not 0 <= result.seconds < 1e9:
         return "the result's bytes or seconds are out of range"
+    if len(result.warning) > MAX_MESSAGE_CHARACTERS:
+        return f"a warning may have at most {MAX_MESSAGE_CHARACTERS} characters"
     return None
 
 

@@ -48,20 +48,30 @@ ATTEMPT_EXPIRED: AttemptState
 ATTEMPT_CANCELLED: AttemptState
 
 class JobSpec(_message.Message):
-    __slots__ = ("id", "program", "bucket", "splits", "reducers", "name")
+    __slots__ = ("id", "program", "bucket", "splits", "reducers", "name", "input")
     ID_FIELD_NUMBER: _ClassVar[int]
     PROGRAM_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     SPLITS_FIELD_NUMBER: _ClassVar[int]
     REDUCERS_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    INPUT_FIELD_NUMBER: _ClassVar[int]
     id: str
     program: Program
     bucket: str
     splits: _containers.RepeatedCompositeFieldContainer[Split]
     reducers: int
     name: str
-    def __init__(self, id: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., bucket: _Optional[str] = ..., splits: _Optional[_Iterable[_Union[Split, _Mapping]]] = ..., reducers: _Optional[int] = ..., name: _Optional[str] = ...) -> None: ...
+    input: InputSummary
+    def __init__(self, id: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., bucket: _Optional[str] = ..., splits: _Optional[_Iterable[_Union[Split, _Mapping]]] = ..., reducers: _Optional[int] = ..., name: _Optional[str] = ..., input: _Optional[_Union[InputSummary, _Mapping]] = ...) -> None: ...
+
+class InputSummary(_message.Message):
+    __slots__ = ("files", "skipped")
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
+    files: int
+    skipped: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, files: _Optional[int] = ..., skipped: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Program(_message.Message):
     __slots__ = ("builtin", "key", "sha256", "arguments")
@@ -76,16 +86,38 @@ class Program(_message.Message):
     def __init__(self, builtin: _Optional[str] = ..., key: _Optional[str] = ..., sha256: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
 
 class Split(_message.Message):
-    __slots__ = ("key", "start", "end", "etag")
+    __slots__ = ("key", "start", "end", "etag", "file", "skip_header", "is_bundle")
     KEY_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     ETAG_FIELD_NUMBER: _ClassVar[int]
+    FILE_FIELD_NUMBER: _ClassVar[int]
+    SKIP_HEADER_FIELD_NUMBER: _ClassVar[int]
+    IS_BUNDLE_FIELD_NUMBER: _ClassVar[int]
     key: str
     start: int
     end: int
     etag: str
-    def __init__(self, key: _Optional[str] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., etag: _Optional[str] = ...) -> None: ...
+    file: PackedFile
+    skip_header: bool
+    is_bundle: bool
+    def __init__(self, key: _Optional[str] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., etag: _Optional[str] = ..., file: _Optional[_Union[PackedFile, _Mapping]] = ..., skip_header: bool = ..., is_bundle: bool = ...) -> None: ...
+
+class PackedFile(_message.Message):
+    __slots__ = ("name", "offset", "size")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    offset: int
+    size: int
+    def __init__(self, name: _Optional[str] = ..., offset: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
+
+class Bundle(_message.Message):
+    __slots__ = ("splits",)
+    SPLITS_FIELD_NUMBER: _ClassVar[int]
+    splits: _containers.RepeatedCompositeFieldContainer[Split]
+    def __init__(self, splits: _Optional[_Iterable[_Union[Split, _Mapping]]] = ...) -> None: ...
 
 class Part(_message.Message):
     __slots__ = ("key", "start", "end", "partition", "records", "checksum")
@@ -140,16 +172,20 @@ class Assignment(_message.Message):
     def __init__(self, attempt: _Optional[_Union[AttemptId, _Mapping]] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., bucket: _Optional[str] = ..., reducers: _Optional[int] = ..., job_prefix: _Optional[str] = ..., attempt_prefix: _Optional[str] = ..., split: _Optional[_Union[Split, _Mapping]] = ..., inputs: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., manifest_key: _Optional[str] = ..., report_interval_s: _Optional[float] = ...) -> None: ...
 
 class Result(_message.Message):
-    __slots__ = ("parts", "bytes_read", "bytes_written", "seconds")
+    __slots__ = ("parts", "bytes_read", "bytes_written", "seconds", "lines_read", "warning")
     PARTS_FIELD_NUMBER: _ClassVar[int]
     BYTES_READ_FIELD_NUMBER: _ClassVar[int]
     BYTES_WRITTEN_FIELD_NUMBER: _ClassVar[int]
     SECONDS_FIELD_NUMBER: _ClassVar[int]
+    LINES_READ_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     parts: _containers.RepeatedCompositeFieldContainer[Part]
     bytes_read: int
     bytes_written: int
     seconds: float
-    def __init__(self, parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., bytes_read: _Optional[int] = ..., bytes_written: _Optional[int] = ..., seconds: _Optional[float] = ...) -> None: ...
+    lines_read: int
+    warning: str
+    def __init__(self, parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., bytes_read: _Optional[int] = ..., bytes_written: _Optional[int] = ..., seconds: _Optional[float] = ..., lines_read: _Optional[int] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class Failure(_message.Message):
     __slots__ = ("message", "traceback", "record", "location", "is_user_error")
