@@ -96,6 +96,7 @@ x-control-plane-environment: &control-plane-environment
   HTTP_ADDR: 0.0.0.0:8080
   PUBLIC_URLS: "cp-aws-1=http://127.0.0.1:${CP_AWS_PORT:-8081},cp-gcp-1=http://127.0.0.1:${CP_GCP_PORT:-8082},\
     cp-azure-1=http://127.0.0.1:${CP_AZURE_PORT:-8083}"
+  PUBLIC_STORE_URL: http://127.0.0.1:${MINIO_PORT:-9000}
   DATA_DIR: /data
   TLS_DIR: &tls /tls
   RAFT_HEARTBEAT_MS: ${RAFT_HEARTBEAT_MS:-150}

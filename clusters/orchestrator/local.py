@@ -306,6 +306,8 @@ class LocalCluster(Observed, Supervised):
         else:
             env = launch.node_environment(name, self.cluster_id, self._seed, self._location(name))
             env["PUBLIC_URLS"] = ",".join(f"{node}=http://{self._http[node]}" for node in self.nodes)
+            if self.services:
+                env["PUBLIC_STORE_URL"] = f"http://{self._grpc[object_store.NAME]}"
             command = self.node_command()
             if self._disks:
                 # The write-ahead log goes on the simulated disk. The event log stays outside, where no fault hits it.

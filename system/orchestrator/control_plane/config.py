@@ -8,6 +8,7 @@
 | LISTEN_ADDR | host:port of its gRPC services | required |
 | HTTP_ADDR | host:port of its page and its other HTTP routes | required |
 | PUBLIC_URLS | each node's HTTP server as a user reaches it: "id=http://host:port,…" | none |
+| PUBLIC_STORE_URL | the object store as a user reaches it, for the node's page | none |
 | DATA_DIR | the directory that keeps its log | required |
 | EVENT_DIR | the directory for its event log | DATA_DIR |
 | RAFT_HEARTBEAT_MS | milliseconds between heartbeats | 150 |
@@ -64,6 +65,7 @@ class Config:
     log_level: str = "INFO"
     jobs: JobSettings = field(default_factory=JobSettings)
     public_urls: Mapping[str, str] = field(default_factory=dict)
+    public_store_url: str | None = None
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -92,6 +94,7 @@ def config_from_env(env: Mapping[str, str]) -> Config:
         log_level=read(env, "LOG_LEVEL", settings.log_level, "INFO"),
         jobs=_job_settings(env),
         public_urls=read(env, "PUBLIC_URLS", _urls),
+        public_store_url=read(env, "PUBLIC_STORE_URL", _optional_url),
     )
     if config.node_id in config.peers:
         raise SettingError(f"PEERS contains this node itself ({config.node_id}); list only the other voters")
@@ -143,6 +146,10 @@ def _peers(text: str) -> dict[str, str]:
                 f"expected id=host:port,id=host:port with each id once, found {item!r}"
             ) from None
     return peers
+
+
+def _optional_url(text: str) -> str | None:
+    return settings.url(text).rstrip("/") if text else None
 
 
 def _urls(text: str) -> dict[str, str]:

@@ -84,6 +84,8 @@ class HttpServer:
         urls = node_urls(config, request.host)
         # The page shows the nodes in this order. It comes from the settings, so it is the same on every node.
         nodes = dict.fromkeys([*config.public_urls, *config.voters])
+        # A caller that cannot use the nodes' public URLs cannot use that of the store either.
+        store_url = config.public_store_url if urls == config.public_urls else None
         return web.json_response(
             {
                 "cluster": config.cluster_id,
@@ -93,6 +95,7 @@ class HttpServer:
                 "leader": status.leader_id,
                 "commit_index": status.commit_index,
                 "urls": {node: urls.get(node) for node in nodes},
+                "store": {"url": store_url, "cloud": config.jobs.store_cloud},
             }
         )
 
