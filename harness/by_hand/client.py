@@ -22,6 +22,7 @@ from crosswind.system.orchestrator.attempt import (
     Conversation,
     NodeRotation,
 )
+from crosswind.system.orchestrator.pages import read_whole
 from crosswind.system.orchestrator.pb import orchestrator_pb2 as pb
 from crosswind.system.orchestrator.pb.orchestrator_pb2_grpc import OrchestratorServiceStub
 from crosswind.system.orchestrator.tls import connect
@@ -145,7 +146,7 @@ class ClusterClient:
 
     def get(self, key: str) -> KeyState:
         """Return a key's value and its list."""
-        answer = self.read("Read", partial(pb.ReadRequest, key=key))
+        answer = self._wait_for(read_whole(partial(self._read_page, key)))
         value = answer.value if answer.HasField("value") else None
         return KeyState(value, tuple(answer.items), answer.applied_index)
 
@@ -195,6 +196,10 @@ class ClusterClient:
                 # The session may have expired, so the next write opens a new one.
                 self._client_id = None
                 raise
+
+    async def _read_page(self, key: str, first_item: int) -> Any:
+        request = pb.ReadRequest(cluster_id=self.location.cluster_id, key=key, first_item=first_item)
+        return await self._ask_leader("Read", request, is_write=False)
 
     async def _ask_leader(self, method: str, request: Any, *, is_write: bool) -> Any:
         """Send a request to one node after another, until the leader answers it or the time is up."""

@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 
 from crosswind.system.error_texts import NO_CONNECTION
-from crosswind.system.orchestrator.rpc import leader_hint
+from crosswind.system.orchestrator.rpc import MAX_MESSAGE_BYTES, MAX_VALUE_BYTES, leader_hint
 
 _READY = grpc.ChannelConnectivity.READY
 _FAILED = grpc.ChannelConnectivity.TRANSIENT_FAILURE
@@ -74,6 +74,14 @@ class Conversation:
 
     async def ask(self, method: str, message: Any, timeout_s: float) -> Any:
         """Return the response within timeout_s. Raises AttemptRefusedError or AttemptUnresolvedError."""
+        # gRPC would refuse such a request too, but with a code that leaves its outcome unknown.
+        if message.ByteSize() > MAX_MESSAGE_BYTES:
+            problem = (
+                f"the request is {message.ByteSize()} bytes long; expected at most {MAX_VALUE_BYTES} in a value,"
+                f" and {MAX_MESSAGE_BYTES} in all"
+            )
+            raise AttemptRefusedError(f"the client: {problem}", permanent=True, details=problem)
+
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         await self._connect(timeout_s)

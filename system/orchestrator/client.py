@@ -16,6 +16,7 @@ from crosswind.system.orchestrator.attempt import (
     Conversation,
     NodeRotation,
 )
+from crosswind.system.orchestrator.pages import read_whole
 from crosswind.system.orchestrator.pb import orchestrator_pb2 as pb
 from crosswind.system.orchestrator.pb import orchestrator_pb2_grpc
 from crosswind.system.orchestrator.tls import Tls, connect
@@ -96,7 +97,8 @@ class Client:
     converse:  a function that returns the Conversation for a node and its address; if None, gRPC is used
     tls:       the client's credentials; None: connections are not encrypted
 
-    A call of `submit` takes at most 3 × attempt_timeout_s, or twice as long with `ask_twice`.
+    A call of `submit` takes at most 3 × attempt_timeout_s, or twice as long with `ask_twice`. A read of a long list
+    has that much time for each page.
     """
 
     def __init__(
@@ -175,11 +177,11 @@ class Client:
         ask_twice: simulate delayed duplicates. After the answer, resend the previous command and then this command,
                    and return the last answer. This has no effect on a Read
         """
-        deadline_s = self._new_deadline_s()
         if isinstance(request, Read):
-            message = pb.ReadRequest(cluster_id=self._cluster_id, key=request.key)
-            return await self._resolve("Read", message, deadline_s)
+            response = await read_whole(partial(self._read_page, request.key))
+            return _answer(self._next_node, response)
 
+        deadline_s = self._new_deadline_s()
         self._sequence += 1
         method, command = self._command(request)
         previous_command = self._last_command
@@ -230,8 +232,19 @@ class Client:
             case CompareAndSet(expected=expected):
                 return "CompareAndSet", pb.CompareAndSetRequest(**common, expected=expected)
 
+    async def _read_page(self, key: str, first_item: int) -> Any:
+        message = pb.ReadRequest(cluster_id=self._cluster_id, key=key, first_item=first_item)
+        return await self._send("Read", message, self._new_deadline_s())
+
     async def _resolve(self, method: str, message: Any, deadline_s: float) -> Answer:
-        """Send the message and return the answer. Try another node only if the attempt definitely had no effect."""
+        response = await self._send(method, message, deadline_s)
+        return _answer(self._next_node, response)
+
+    async def _send(self, method: str, message: Any, deadline_s: float) -> Any:
+        """Send the message and return the response. Try another node only if the attempt definitely had no effect.
+
+        The node that has answered becomes `_next_node`.
+        """
         # The rotation picks the node to ask. `turn` moves on to the leader, if one is named, or else to the next node.
         rotation = self._new_rotation()
         while True:
@@ -253,7 +266,7 @@ class Client:
                         continue
                 raise Refused(str(error), asked_node) from None
             self._next_node = rotation.node
-            return _answer(rotation.node, response)
+            return response
 
     async def _ask_again(self, method: str, message: Any, deadline_s: float) -> list[str]:
         """Retry a command whose outcome is unknown, and return a description of each retry's result.

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 from crosswind.system.orchestrator.pb import orchestrator_pb2
 
 MAX_MESSAGE_BYTES = 8 * 1024 * 1024
+MAX_VALUE_BYTES = 1024 * 1024
 
 # With these a connection recovers in under a second after a cut. gRPC's defaults take 6 to 12 s.
 _RECOVERY: tuple[tuple[str, int], ...] = (

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.system.orchestrator.client import Append, Read
+from crosswind.system.orchestrator.client import Append, CompareAndSet, Put, Read, Refused
 from crosswind.system.orchestrator.control_plane.wal_format import encode_header
 from tests.control_plane.nodes import CLUSTER, Nodes
 
@@ -127,3 +127,24 @@ def test_a_taken_port_is_one_line_and_exit_2(tmp_path: Path, name: str) -> None:
         assert nodes.wait(NODE) == 2
         assert nodes.stderr(NODE).read_text().count("\n") == 1
         assert name in nodes.stderr(NODE).read_text()
+
+
+@pytest.mark.slow
+def test_what_is_acknowledged_can_be_read_and_what_fits_no_message_is_refused(tmp_path: Path) -> None:
+    items = tuple(letter * (1_000_000 // len(letter.encode())) for letter in "ab😀😀😀😀😀éc")
+    escaped = "\x01" * 1_000_000
+
+    async def write(nodes: Nodes) -> None:
+        client = nodes.client("writer", attempt_timeout_s=15.0)
+        await client.open(60.0)
+        with pytest.raises(Refused, match="expected at most 1048576"):
+            await client.submit(Put("list", "x" * 9_000_000))
+        with pytest.raises(Refused, match="bytes in the log"):
+            await client.submit(CompareAndSet("list", escaped, escaped))
+        for item in items:
+            await client.submit(Append("list", item))
+        await client.close()
+
+    with Nodes(tmp_path, 1) as nodes:
+        asyncio.run(write(nodes))
+        assert asyncio.run(read_all(nodes)) == items

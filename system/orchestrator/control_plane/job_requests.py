@@ -27,6 +27,7 @@ from crosswind.system.orchestrator.jobs.placement import Worker
 from crosswind.system.orchestrator.jobs.scheduler import Rejection
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 from crosswind.system.orchestrator.raft.log import EntryKind
+from crosswind.system.orchestrator.rpc import MAX_MESSAGE_BYTES
 
 # How soon a worker asks again while there is no job. It delays only a job's start.
 IDLE_POLL_S = 0.25
@@ -268,7 +269,14 @@ def read_job(
     job = machine.scheduler.jobs.get(request.job_id)
     if job is None:
         return REJECTIONS[Rejection.NO_SUCH_JOB]
-    return pb.JobResponse(job=records.public_view(job, with_tasks=request.with_tasks))
+    response = pb.JobResponse(job=records.public_view(job, with_tasks=request.with_tasks))
+    if response.ByteSize() > MAX_MESSAGE_BYTES:
+        # Thousands of attempts have failed. The job must stay readable, so each task keeps only its last error.
+        for task in response.job.tasks:
+            failed_attempts = records.attempts_in(task, pb.ATTEMPT_FAILED)
+            for attempt in failed_attempts[:-1]:
+                attempt.error = "(left out)"
+    return response
 
 
 def _list_jobs(machine: StateMachine, _applied_index: int) -> pb.ListJobsResponse:

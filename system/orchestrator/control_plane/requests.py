@@ -25,16 +25,16 @@ from crosswind.system.orchestrator.control_plane.replica import (
     Replica,
 )
 from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
+from crosswind.system.orchestrator.pages import page_of
 from crosswind.system.orchestrator.pb import orchestrator_pb2 as pb
 from crosswind.system.orchestrator.pb import worker_pb2
 from crosswind.system.orchestrator.raft.log import EntryKind
 from crosswind.system.orchestrator.raft.roles import State
-from crosswind.system.orchestrator.rpc import NOT_LEADER_KEY
+from crosswind.system.orchestrator.rpc import MAX_MESSAGE_BYTES, MAX_VALUE_BYTES, NOT_LEADER_KEY
 
 # The longest text allowed in each field, in bytes of UTF-8.
 MAX_ID_BYTES = 128
 MAX_KEY_BYTES = 1024
-MAX_VALUE_BYTES = 1024 * 1024
 LIMITS_BYTES = {
     "client_id": MAX_ID_BYTES,
     "worker_id": MAX_ID_BYTES,
@@ -44,6 +44,8 @@ LIMITS_BYTES = {
     "value": MAX_VALUE_BYTES,
     "expected": MAX_VALUE_BYTES,
 }
+# An entry that fits into no message to a follower would block the log for ever.
+MAX_COMMAND_BYTES = MAX_MESSAGE_BYTES - 64 * 1024
 
 _OPS = {pb.AppendRequest: "append", pb.PutRequest: "put", pb.CompareAndSetRequest: "cas"}
 # The responses' fields are named like those of the state machine's results.
@@ -129,7 +131,7 @@ class Requests:
             return Refusal(grpc.StatusCode.INVALID_ARGUMENT, problem)
         match request:
             case pb.ReadRequest():
-                return Reading(_reading(request.key))
+                return Reading(_reading(request))
             case pb.StatusRequest():
                 return self._status()
             case worker_pb2.HeartbeatRequest():
@@ -140,7 +142,7 @@ class Requests:
                 self._heartbeat(request.worker_id)
             case pb.OpenSessionRequest():
                 return Proposal(EntryKind.SESSION, _encode({"client": request.client_id}).encode())
-        return Proposal(EntryKind.COMMAND, _encode(_command(request)).encode())
+        return _proposal(request)
 
     def finish(self, request: Any, outcome: Outcome | ReadOutcome) -> Any:
         """Convert the replica's outcome for a request into a response message or a Refusal."""
@@ -223,6 +225,17 @@ def _texts(message: Any) -> Iterator[tuple[str, str]]:
             yield from _texts(value)
 
 
+def _proposal(request: Any) -> Proposal | Refusal:
+    command = _encode(_command(request)).encode()
+    if len(command) > MAX_COMMAND_BYTES:
+        return Refusal(
+            grpc.StatusCode.INVALID_ARGUMENT,
+            f"the command takes {len(command)} bytes in the log, where a control character takes six;"
+            f" expected at most {MAX_COMMAND_BYTES}",
+        )
+    return Proposal(EntryKind.COMMAND, command)
+
+
 def _command(request: Any) -> dict[str, Any]:
     """Convert a gRPC request into a command dictionary for the state machine."""
     if isinstance(request, worker_pb2.RegisterWorkerRequest):
@@ -244,14 +257,24 @@ def _command(request: Any) -> dict[str, Any]:
     return command
 
 
-def _reading(key: str) -> Query:
-    """Return a query function that reads `key` from the state machine and returns a ReadResponse."""
+def _reading(request: pb.ReadRequest) -> Query:
+    """Return a query function that reads a key, or one page of it, from the state machine."""
 
-    def query(machine: StateMachine, applied_index: int) -> pb.ReadResponse:
-        return pb.ReadResponse(
+    def query(machine: StateMachine, applied_index: int) -> pb.ReadResponse | Refusal:
+        items = machine.lists.get(request.key, ())
+        page = page_of(items, request.first_item) if request.HasField("first_item") else items
+        response = pb.ReadResponse(
             applied_index=applied_index,
-            items=machine.lists.get(key, ()),
-            value=machine.registers.get(key),
+            items=page,
+            value=None if request.first_item else machine.registers.get(request.key),
+            later_items=max(len(items) - request.first_item - len(page), 0),
         )
+        if response.ByteSize() > MAX_MESSAGE_BYTES:
+            return Refusal(
+                grpc.StatusCode.OUT_OF_RANGE,
+                f"the key holds {response.ByteSize()} bytes, but a response has at most {MAX_MESSAGE_BYTES};"
+                " set first_item to read it in pages",
+            )
+        return response
 
     return query

@@ -94,22 +94,26 @@ class CompareAndSetResponse(_message.Message):
     def __init__(self, index: _Optional[int] = ..., swapped: bool = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("cluster_id", "key")
+    __slots__ = ("cluster_id", "key", "first_item")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
+    FIRST_ITEM_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     key: str
-    def __init__(self, cluster_id: _Optional[str] = ..., key: _Optional[str] = ...) -> None: ...
+    first_item: int
+    def __init__(self, cluster_id: _Optional[str] = ..., key: _Optional[str] = ..., first_item: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("applied_index", "items", "value")
+    __slots__ = ("applied_index", "items", "value", "later_items")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     ITEMS_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
+    LATER_ITEMS_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     items: _containers.RepeatedScalarFieldContainer[str]
     value: str
-    def __init__(self, applied_index: _Optional[int] = ..., items: _Optional[_Iterable[str]] = ..., value: _Optional[str] = ...) -> None: ...
+    later_items: int
+    def __init__(self, applied_index: _Optional[int] = ..., items: _Optional[_Iterable[str]] = ..., value: _Optional[str] = ..., later_items: _Optional[int] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ("cluster_id",)
