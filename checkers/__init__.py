@@ -14,7 +14,7 @@ history.py and verdict.py define what goes in and what comes out. The folders ho
     transactions/  the checkers of transactions, in the manner of Elle
     online/        the checks that run while a long history is still being written
     own/           support for user-defined checks
-    raft/          the checkers that need the event logs of our Raft nodes
+    raft/          the checkers of Raft, which read the event logs of our nodes, or the messages of anybody's
     runs/          the checks of a run itself, such as whether its faults took effect
     kernels/       support for running loops over arrays as compiled code
 """
@@ -22,6 +22,7 @@ history.py and verdict.py define what goes in and what comes out. The folders ho
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Literal, NamedTuple
 
 from crosswind import _moved
@@ -34,6 +35,7 @@ from crosswind.checkers.raft.committed_log import committed_log
 from crosswind.checkers.raft.election import one_vote, single_leader
 from crosswind.checkers.raft.invariants import invariants
 from crosswind.checkers.raft.log import log_matching
+from crosswind.checkers.raft.messages.verdicts import COMMITTED_LOG, RULES, by_all_sources
 from crosswind.checkers.raft.monotone import monotone
 from crosswind.checkers.raft.recovery import recovery
 from crosswind.checkers.raft.workers import workers
@@ -87,6 +89,9 @@ _ALL = (
     _Registration("invariants", invariants, "simulator"),
 )
 CHECKERS: dict[str, Checker] = {entry.name: entry.checker for entry in _ALL}
+# These also judge any system whose Raft messages were recorded.
+OF_RAFT = (*RULES, COMMITTED_LOG)
+CHECKERS |= {name: partial(by_all_sources, name, CHECKERS[name]) for name in OF_RAFT}
 
 
 def _names(*kinds: str, on_request: bool) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from crosswind.checkers.op import NEMESIS, Call, Op, OpType, Value
+from crosswind.checkers.raft.messages.recording import Recording
 from crosswind.checkers.released_faults import released
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.table import Calls, Table
@@ -128,6 +129,7 @@ class History:
     by_time:      makes the same history in the order of its operations' times, for a file whose lines stand
                   in an order that contradicts these; None for any other. Raises HistoryError
     locate:       turns an operation's index into its "path:line"; None if the lines are not known
+    raft:         Raft's messages between the nodes; None if they were not recorded
     """
 
     ops: Sequence[Op] = ()
@@ -138,6 +140,7 @@ class History:
     facts: RunFacts = field(default_factory=RunFacts)
     by_time: Callable[[], History] | None = field(default=None, compare=False, repr=False)
     locate: Callable[[int], str] | None = field(default=None, compare=False, repr=False)
+    raft: Recording | None = field(default=None, compare=False, repr=False)
 
     def calls(self) -> Iterator[Call]:
         """Yield the clients' operations, each invocation with its completion, in order of invocation.

@@ -16,7 +16,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.network import HOSTS, machines_of_session, move_test, of_session
 from crosswind.harness.planning.plan import Plan, subject
 from crosswind.harness.run import RUNS, Result, run_plan
-from crosswind.reports.terminal.text import failure
+from crosswind.reports.terminal.text import failure, mapping_lines
 from crosswind.reports.words import visible
 from crosswind.system.loading import Reference, load, word_of
 from crosswind.system.spelling import UNKNOWN as MISSPELLING_MARKER
@@ -121,6 +121,8 @@ def run(
 
     result = run_plan(plan, Path.cwd() / RUNS)
 
+    for line in mapping_lines(result.verdicts):
+        print(line, file=sys.stderr)
     warnings = [warning for verdict in result.verdicts for warning in verdict.named_warnings]
     # A misspelled name may be the reason why the run fails, so the warnings about such names are shown in any case.
     warn(warning for warning in warnings if MISSPELLING_MARKER in warning)

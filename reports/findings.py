@@ -13,6 +13,8 @@ from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports import isolation, points, words
 from crosswind.reports.context import Loss, faults_at, faults_during, leaders, loss_of
 from crosswind.reports.measure import Measured
+from crosswind.reports.raft.lessons import lesson_of
+from crosswind.reports.raft.sequence import Step, steps_of
 from crosswind.reports.rows import (
     FIRST_ROWS,
     Row,
@@ -109,6 +111,7 @@ class RunFinding:
     loss:         for lost data, the time span in which it was lost
     crash:        the fault at a crash point that most plausibly caused the anomaly
     workload:     the workload that showed the anomaly, if the run has several
+    proof, causes: if Raft's messages show the anomaly, the steps that prove it, and its usual causes
     """
 
     number: int
@@ -127,6 +130,13 @@ class RunFinding:
     crash: FaultWindow | None = None
     workload: str = ""
     sql: Sequence[str] = ()
+    proof: Sequence[Step] = ()
+    causes: Sequence[str] = ()
+
+    @property
+    def seen_by_clients(self) -> Consequence | None:
+        """Return the first consequence that the clients' operations show."""
+        return next((effect for effect in self.consequences if effect.anomaly.ops), None)
 
     @property
     def point(self) -> str:
@@ -328,6 +338,7 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         # that last read to the end.
         rows.sort(key=lambda row: row.start_ns < loss.start_ns)
 
+    lesson = lesson_of(anomaly)
     rule = rule_of(verdict, anomaly)
     if verdict.workload:
         rule += f" (workload {verdict.workload})"
@@ -347,6 +358,8 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         crash=_blamed_crash(measured, _cited(anomaly), time_ns, loss),
         workload=verdict.workload,
         sql=list(map(words.visible, statements_of(verdict, anomaly))),
+        proof=steps_of(measured, anomaly) if lesson else (),
+        causes=lesson.causes if lesson else (),
     )
 
 

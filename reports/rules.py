@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports import words
+from crosswind.reports.raft.lessons import lesson_of
 
 # The rule that an anomaly breaks, by its kind or else by its checker.
 _NAMES = {
@@ -94,6 +95,8 @@ def rule_of(verdict: Verdict, anomaly: Anomaly) -> str:
     evidence = verdict.evidence
     if evidence.get("own"):
         return words.compact(evidence.get("rule") or f"The check {verdict.checker} holds")
+    if lesson := lesson_of(anomaly):
+        return lesson.title
     if "consistency" in evidence:
         return f"Transactions are {evidence['consistency']}"
     return RULES.get(anomaly.kind) or RULES.get(verdict.checker) or words.compact(anomaly.kind)

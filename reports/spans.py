@@ -9,6 +9,7 @@ from itertools import pairwise
 from typing import Any
 
 from crosswind.checkers.history import FaultWindow, History
+from crosswind.checkers.raft.messages.roles import Sign
 from crosswind.checkers.runs.leaderships import Leadership, observed
 from crosswind.checkers.runs.progress import has_leaders
 from crosswind.checkers.runs.upgrades import moves
@@ -47,9 +48,13 @@ def workers_of(history: History) -> list[str]:
 def leaderships(history: History) -> list[Leadership]:
     """Return one record for each time that a node became leader, sorted by time.
 
-    The records come from the event logs. If there are no event logs, they come from the harness' observations.
+    The records come from the event logs. Without those they come from Raft's messages, or else from the harness' polls.
     """
     if not history.events:
+        if history.raft and history.raft.reigns:
+            return [
+                Leadership(reign.first.seen_ns, reign.leader, reign.term) for reign in history.raft.reigns
+            ]
         return observed(history)
     return [
         Leadership(event["time_ns"], str(event.get("node")), event["term"])
@@ -67,9 +72,12 @@ def leader_changes(history: History) -> int:
 def role_spans(measured: Measured, node: str) -> list[Span]:
     """Return the time spans of a node's roles, in order, until the end of the run. Downtime has the state `down`.
 
-    If there are no event logs, the roles come from the harness' observations.
+    If there are no event logs, the roles come from Raft's messages, or else from the harness' observations.
     """
     if not measured.history.events:
+        recording = measured.history.raft
+        if recording and node in recording.signs:
+            return _recorded_role_spans(measured, node, recording.signs[node])
         return _observed_role_spans(measured, node)
 
     # Each boot is the list of the events that one process of the node has logged.
@@ -95,6 +103,27 @@ def leaders_at(measured: Measured, ns: int) -> list[tuple[str, Span]]:
         for node in measured.nodes
         for span in role_spans(measured, node)
         if span.state == "leader" and span.start_ns <= ns < span.end_ns
+    ]
+
+
+def _recorded_role_spans(measured: Measured, node: str, signs: list[Sign]) -> list[Span]:
+    """Return the time spans of a node's roles and terms. Each lasts until a message shows another, or the node ends."""
+    down_intervals = _down_intervals(measured, node)
+    while_down = _within([sign.time_ns for sign in signs], down_intervals)
+    signs = [sign for sign in signs if sign.time_ns not in while_down]
+    signs += [Sign(since_ns, 0, "down") for since_ns, _ in down_intervals]
+
+    changes = [Sign(measured.start_ns, 0, None)]
+    for sign in sorted(signs, key=lambda sign: sign.time_ns):
+        # Any other sign is a late message.
+        current = changes[-1]
+        ends_election = current.role != "leader" and sign.role not in (None, current.role, "candidate")
+        if sign.role == "down" or sign.term > current.term or (sign.term == current.term and ends_election):
+            changes.append(sign._replace(role=sign.role or "follower"))
+    return [
+        Span(change.time_ns, following.time_ns, change.role, change.term or None)
+        for change, following in pairwise([*changes, Sign(measured.end_ns, 0, None)])
+        if change.role and following.time_ns > change.time_ns
     ]
 
 

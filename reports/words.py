@@ -363,6 +363,7 @@ _SENTENCES: dict[str, Callable[[dict[str, Any]], str]] = {
         + (f"a snapshot of the state after entry {event['base_index']}, " if event.get("base_index") else "")
         + (f"and a log up to entry {event['last_index']}" if event["last_index"] else "and an empty log")
     ),
+    "message": lambda event: f"to {event['to']}: {event['text']}",
     "term": lambda event: f"entered term {event['term']}",
     "vote": lambda event: f"voted for {event['for']} in term {event['term']}",
     "role": lambda event: f"became {event['role']} in term {event['term']}",

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from crosswind.checkers.history import History
 from crosswind.checkers.raft import events
+from crosswind.checkers.raft.guarantees import majority_of
 from crosswind.checkers.raft.node_log import NodeLog
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed, name_event
@@ -80,7 +81,7 @@ def _check_commits(timeline: list[Event], nodes: list[str]) -> tuple[list[Anomal
                 anomalies.append(Anomaly("committed-old-term", message, (), (event,), event["time_ns"]))
 
             holders = held_by.get((index, entry_term), set())
-            if len(holders) <= len(nodes) // 2:
+            if len(holders) < majority_of(nodes):
                 message = (
                     f"{name_event(event)} committed index {index} (term {entry_term}) while only"
                     f" {len(holders)} of {len(nodes)} nodes had it on disk"

@@ -10,6 +10,7 @@ from typing import Any
 from crosswind.checkers.history import History
 from crosswind.checkers.raft import events
 from crosswind.checkers.raft.answers import answers
+from crosswind.checkers.raft.guarantees import Elections
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed, name_event
 
@@ -23,11 +24,12 @@ def single_leader(history: History) -> Verdict:
     gaps = events.gaps(history)
     # {term: {node: the evidence that it claimed to lead that term}}
     leaders = _leaders(history)
+    elections, _ = _count_votes(history)
     for term, claims in sorted(leaders.items()):
-        if len(claims) > 1:
+        if any(elections.led(leader, term, claim) for leader, claim in claims.items()):
             anomalies.append(_two_leaders(term, claims))
     if not gaps:  # with events missing, a vote may have been given and not recorded
-        anomalies += _unelected(history, leaders)
+        anomalies += _unelected(elections, leaders)
     vacuous = [] if leaders else ["no node became leader"]
     if not history.observations:
         vacuous.append("no node answered Status, so the leaders that clients saw are not known")
@@ -47,24 +49,8 @@ def single_leader(history: History) -> Verdict:
 
 def one_vote(history: History) -> Verdict:
     """Check that no node votes for two candidates in one term, not even across a restart."""
-    anomalies = []
-    votes = 0
-    for node in events.nodes(history):
-        first_votes: dict[int, dict[str, Any]] = {}
-        for event in events.stream(history, node):
-            candidate = _vote(event)
-            if candidate is None:
-                continue
-            first_vote = first_votes.setdefault(event["term"], event)
-            # A later boot event may repeat a vote, so only the first in each term is counted.
-            if first_vote is event:
-                votes += 1
-            if _vote(first_vote) != candidate:
-                message = (
-                    f"{node} voted twice in term {event['term']}: for {_vote(first_vote)} ({name_event(first_vote)})"
-                    f" and for {candidate} ({name_event(event)})"
-                )
-                anomalies.append(Anomaly("two-votes", message, (), (first_vote, event), event["time_ns"]))
+    elections, anomalies = _count_votes(history)
+    votes = len(elections.votes)
     return conclude(
         ONE_VOTE,
         f"{count(votes, 'vote')}, at most one per node and term",
@@ -73,6 +59,22 @@ def one_vote(history: History) -> Verdict:
         vacuous=[] if votes else ["no node voted"],
         evidence={"votes": votes},
     )
+
+
+def _count_votes(history: History) -> tuple[Elections[events.Event], list[Anomaly]]:
+    """Return the votes in the event logs, and an anomaly for each second vote."""
+    elections: Elections[events.Event] = Elections(events.nodes(history))
+    anomalies = []
+    for node in elections.voters:
+        for event in events.stream(history, node):
+            candidate = _vote(event)
+            if candidate is not None and (first := elections.voted(node, event["term"], candidate, event)):
+                message = (
+                    f"{node} voted twice in term {event['term']}: for {first.node} ({name_event(first.proof)})"
+                    f" and for {candidate} ({name_event(event)})"
+                )
+                anomalies.append(Anomaly("two-votes", message, (), (first.proof, event), event["time_ns"]))
+    return elections, anomalies
 
 
 def _vote(event: dict[str, Any]) -> str | None:
@@ -111,29 +113,24 @@ def _two_leaders(term: int, claims: dict[str, dict[str, Any]]) -> Anomaly:
     return Anomaly("two-leaders", message, (), tuple(first_claims), first_claims[1]["time_ns"])
 
 
-def _unelected(history: History, leaders: dict[int, dict[str, dict[str, Any]]]) -> list[Anomaly]:
+def _unelected(
+    elections: Elections[events.Event], leaders: dict[int, dict[str, dict[str, Any]]]
+) -> list[Anomaly]:
     """Return an anomaly for each leader that did not get the votes of a majority.
 
     Nodes log a vote before they send it, so the event logs contain every vote that a leader received.
 
     leaders: {term: {node: the event or Status response in which it claimed to lead that term}}
     """
-    voters = events.nodes(history)
-    votes_for: dict[tuple[int, str], set[str]] = {}
-    for node in voters:
-        for event in events.stream(history, node):
-            candidate = _vote(event)
-            if candidate is not None:
-                votes_for.setdefault((event["term"], candidate), set()).add(node)
-
+    voters = elections.voters
     anomalies = []
     for term, claims in sorted(leaders.items()):
         for leader, claim in claims.items():
-            supporters = votes_for.get((term, leader), set())
-            if len(supporters) <= len(voters) // 2:
+            if not elections.is_elected(leader, term):
+                supporters = elections.supporters(leader, term)
                 message = (
                     f"{leader} led term {term} with votes of only {len(supporters)} of {len(voters)} nodes"
-                    f" ({listed(sorted(supporters)) or 'none'}); an election needs a majority"
+                    f" ({listed(supporters) or 'none'}); an election needs a majority"
                 )
                 anomalies.append(Anomaly("no-majority", message, (), (claim,), claim["time_ns"]))
     return anomalies

@@ -10,6 +10,7 @@ from typing import Any
 
 from crosswind.checkers.history import History
 from crosswind.checkers.raft import events
+from crosswind.checkers.raft.guarantees import Entries
 from crosswind.checkers.raft.node_log import NodeLog
 from crosswind.checkers.raft.state import State
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
@@ -45,14 +46,13 @@ def log_matching(history: History) -> Verdict:
 class _Logs:
     """The combined logs of all nodes.
 
-    entries: {(index, term): (digest, term of the previous entry or None if unknown, event that shows the entry)}
     applied: {index: the first event that applied the entry at this index}
     complete: whether no event is missing. Otherwise the checks that a missing event could mislead are skipped
     """
 
     def __init__(self, *, complete: bool) -> None:
         self.complete = complete
-        self.entries: dict[tuple[int, int], tuple[str, int | None, Event]] = {}
+        self.entries: Entries[Event] = Entries()
         self.applied: dict[int, Event] = {}
         self.applies = 0
         # Where the replay of `check_states` has ended at a job, if it has.
@@ -130,25 +130,22 @@ class _Logs:
 
         previous_term: the term of the entry before it in this node's log, or None if that is unknown
         """
-        known_digest, known_previous_term, first = self.entries.setdefault(
-            (index, term), (digest, previous_term, event)
-        )
-        if known_digest != digest:
+        mismatch = self.entries.held(index, term, digest, previous_term, event)
+        if mismatch is None:
+            return
+        kind, known_previous_term, first = mismatch
+        if kind == "log-mismatch":
             message = (
                 f"{name_event(first)} and {name_event(event)} have different entries with index {index} and term"
                 f" {term}; a leader creates one entry per index"
             )
-            self._add("log-mismatch", message, first, event)
-        elif known_previous_term is None:
-            # Keep this sighting instead of the first, since it may know the previous term.
-            self.entries[index, term] = (digest, previous_term, event)
-        elif previous_term is not None and known_previous_term != previous_term:
+        else:
             message = (
                 f"{name_event(first)} and {name_event(event)} both have index {index} of term {term}, but the"
                 f" entry before it has term {known_previous_term} on {first['node']} and term {previous_term} on"
                 f" {event['node']}; logs with the same entry must be identical before it"
             )
-            self._add("prefix-mismatch", message, first, event)
+        self._add(kind, message, first, event)
 
     def _take_apply(self, event: Event) -> None:
         """Check that a node applied the same entry as the first node that applied this index."""

@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 
 from crosswind._bugs import InternalError
+from crosswind.checkers import OF_RAFT
 from crosswind.checkers.runs.coverage import unexpected_errors
 from crosswind.checkers.runs.leftovers import possible_leftovers
 from crosswind.checkers.runs.maintained import background_actions
@@ -279,11 +280,15 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
 
 
 def _client_warnings(run: Run) -> dict[str, str]:
-    """Return {topic: warning} about the class's unexpected errors and its files. A hunt shows one for each topic."""
+    """Return {topic: warning} about the class's errors, files and unchecked rules. A hunt shows one per topic."""
     facts = run.history.facts
     warnings = dict(zip(facts.get("unexpected_errors", ()), unexpected_errors(run.history), strict=True))
     if run.validity is Validity.NO and (warning := possible_leftovers(facts)):
         warnings["outside files"] = warning
+    for verdict in run.verdicts or ():
+        if verdict.checker in OF_RAFT:
+            # Such a warning says what was not checked, and after a comma why, which differs between runs.
+            warnings |= {warning.partition(",")[0]: warning for warning in verdict.warnings}
     return warnings
 
 

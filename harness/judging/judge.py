@@ -22,6 +22,7 @@ from crosswind.checkers.judging import OPTIONS, judge_of
 from crosswind.checkers.judging import judge as judge_as
 from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.online.stored import StoredOps, in_memory
+from crosswind.checkers.raft.messages.verdicts import COMMITTED_LOG, RULES
 from crosswind.checkers.runs.coverage import workload_coverage
 from crosswind.checkers.runs.deletes import about_deletes
 from crosswind.checkers.runs.durability import lost_commits
@@ -103,6 +104,10 @@ def _checker_names(run: Run, *, has_parts: bool) -> set[str]:
         names = {*RUN_CHECKERS, *requested}
     else:
         names = {*OF_ANY_SYSTEM, *requested} - set(OF_THE_ORCHESTRATOR)
+        if run.history.raft:
+            names.update(RULES)
+        if not has_parts and _has_log_of_writes(run):
+            names.add(COMMITTED_LOG)
 
     if run.history.facts.get("logs"):  # The system's class names log files or patterns.
         names.add("logs")
@@ -112,6 +117,12 @@ def _checker_names(run: Run, *, has_parts: bool) -> set[str]:
         if run.history.facts.get("workers") == []:
             names.discard("workers")
     return names
+
+
+def _has_log_of_writes(run: Run) -> bool:
+    """Return whether the recorded entries of a single-workload run can be compared with its operations."""
+    recording = run.history.raft
+    return bool(recording and recording.setup.tells_operations) and COMMITTED_LOG in _workload(run).checkers
 
 
 def _lost_machines(facts: Mapping[str, Any]) -> str:
@@ -159,6 +170,8 @@ def _verdicts_of_parts(run: Run, options: dict[str, Any]) -> list[Verdict]:
         progress = _check("progress", workload_progress, part.history)
         if progress.valid is not Validity.YES and facts.get("recovered"):
             part_verdicts.append(progress)
+        if _has_log_of_writes(part):
+            part_verdicts.append(_check(COMMITTED_LOG, CHECKERS[COMMITTED_LOG], part.history))
         part_verdicts += data_verdicts(part, **_accepted_options(part, options))
         verdicts += [replace(verdict, workload=name) for verdict in part_verdicts]
     return verdicts

@@ -12,6 +12,7 @@ from numbers import Real
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Protocol, cast
 
+from crosswind.checkers import OF_RAFT
 from crosswind.checkers.transactions import MODELS
 from crosswind.checkers.transactions.consistency import split_names
 from crosswind.clusters.errors import ClusterError
@@ -131,6 +132,11 @@ class Plan:
         self._check_consistency()
         try:
             for check in self.checks:
+                if check in OF_RAFT:
+                    raise PlanError(
+                        f"--check={check}: this checker needs no flag. It judges the orchestrator, and every class"
+                        " that has the line `raft = crosswind.Raft()`"
+                    )
                 load(check, CHECK)
         except LoadError as error:
             raise PlanError(str(error)) from None

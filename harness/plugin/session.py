@@ -30,7 +30,7 @@ from crosswind.reports.passing import guarantees
 from crosswind.reports.secrets import hide
 from crosswind.reports.stored.record import LATEST, RecordError
 from crosswind.reports.terminal.passes import legend, what_held
-from crosswind.reports.terminal.text import failure, run_table
+from crosswind.reports.terminal.text import failure, mapping_lines, run_table
 from crosswind.reports.words import visible
 from crosswind.workloads.answers import ShapeError
 
@@ -189,6 +189,10 @@ class RunSession:
 
             terminalreporter.write_line(f"object store: {object_store.description()}")
 
+        # Runs of one system have read its messages alike, but some may have seen more kinds.
+        for line in dict.fromkeys(line for row in rows for line in row.get("mapping", ())):
+            terminalreporter.write_line(line)
+
         width = terminalreporter._tw.fullwidth
         for line in (run_table(rows, width), *legend(rows, width), *what_held(rows, width)):
             terminalreporter.write_line(line)
@@ -308,6 +312,7 @@ def _row(result: Result, root: Path) -> dict[str, Any]:
         "local_store": result.plan.needs_store and result.plan.cluster == "local",
         "verdict": result.validity.value,
         "warnings": [warning for verdict in result.verdicts for warning in verdict.named_warnings],
+        "mapping": mapping_lines(result.verdicts),
         "conditions": result.conditions,
         "guarantees": [list(guarantee) for guarantee in guarantees(result.verdicts)],
         **result.counts,

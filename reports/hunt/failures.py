@@ -14,6 +14,7 @@ from crosswind.reports.findings import RunFinding, find
 from crosswind.reports.hunt.journal import Failure
 from crosswind.reports.hunt.names import name_of, workloads_in
 from crosswind.reports.measure import Measured
+from crosswind.reports.raft.sequence import as_lines
 from crosswind.reports.rows import calls_named, time_of
 from crosswind.reports.stored.record import Run
 
@@ -86,6 +87,8 @@ def failure_in(run: Run, measured: Measured, finding: RunFinding) -> Failure:
         workload=failed_workload,
         sql=tuple(finding.sql),
         checker=finding.checker,
+        proof=tuple(as_lines(finding.proof)),
+        causes=tuple(finding.causes),
         showed_at_end=shown_ns >= run.history.facts.get("phases", {}).get("final", math.inf),
     )
 

@@ -154,6 +154,7 @@ class Failure(Struct, frozen=True):
     sql:      the statements of each operation that shows the violation, if the SQL client sent them
     checker:  the checker that found the violation; "" in journals of earlier releases
     showed_at_end: whether the violation appeared only in the final reads, or has no time
+    proof, causes: if Raft's messages show the violation, the steps that prove it, and its usual causes
     """
 
     name: Name
@@ -166,11 +167,15 @@ class Failure(Struct, frozen=True):
     sql: tuple[str, ...] = ()
     checker: str = ""
     showed_at_end: bool = False
+    proof: tuple[str, ...] = ()
+    causes: tuple[str, ...] = ()
 
     @property
     def source(self) -> tuple[str, str, bool]:
         """Return what the failures of a run share if they count as one finding."""
-        return self.workload, self.checker, self.is_fault_free
+        # Once one of Raft's rules is broken, the others fall too.
+        checker = "raft" if self.proof and self.checker != "committed-log" else self.checker
+        return self.workload, checker, self.is_fault_free
 
     @property
     def key(self) -> str:

@@ -467,7 +467,12 @@ def _finding_lines(finding: Group, directory: str) -> list[str]:
     failure = failure_of(run)
     name = finding.name
     lines = [str(name)]
+    if failure.proof:
+        lines += _field("  rule", failure.rule)
     lines += _field("  what", failure.headline)
+    lines += [f"    {step}" for step in failure.proof]
+    for cause in failure.causes:
+        lines += _field("  maybe", cause)
     lines += _field("  with", str(run.attempt.mix))
     lines += _field("  order", order(finding))
     lines += _field("  needs", needed_sql(finding))

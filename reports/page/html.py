@@ -14,6 +14,7 @@ from markupsafe import Markup
 
 from crosswind.checkers.formats.bulk import collector_paused
 from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
+from crosswind.checkers.raft.messages.verdicts import MAPPING, mapping_of
 from crosswind.checkers.runs.progress import has_leaders
 from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.checkers.words import count
@@ -29,8 +30,10 @@ from crosswind.reports.page.linear import Objects, partial_order
 from crosswind.reports.page.moment import AFTER_NS, BEFORE_NS, logs_at, window
 from crosswind.reports.page.operations import embedded
 from crosswind.reports.page.output import excerpts
+from crosswind.reports.page.sequence import diagram
 from crosswind.reports.page.svg import TimeScale, element, plot
 from crosswind.reports.page.template import page_of
+from crosswind.reports.raft.sequence import NOTATION
 from crosswind.reports.rows import Row
 from crosswind.reports.rules import FAILED_CHECK
 from crosswind.reports.spans import fault_end_ns, leader_changes
@@ -86,6 +89,9 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         anomalies=counted(verdicts),
         listed=sum(len(verdict.anomalies) for verdict in verdicts),
         pictures=[_pictures(run, measured.of(finding.workload), finding, objects) for finding in findings],
+        diagrams=[diagram(finding.proof, measured.nodes) if finding.proof else "" for finding in findings],
+        notation=NOTATION,
+        mapping=list(map(words.visible, mapping_of(verdicts))),
         outputs=[
             excerpts(run, measured, _output_span(measured, finding)) for finding in findings[:MOST_PICTURES]
         ],
@@ -283,7 +289,7 @@ def _dict(value: Any) -> dict[str, Any]:
 def _evidence(verdict: Verdict) -> list[tuple[str, str]]:
     """Return a verdict's evidence as texts, such as ("bound", "15 s") for {"bound_s": 15}."""
     evidence = {name: value for name, value in verdict.evidence.items() if value not in (None, "", [], {})}
-    return [words.figure(name, value) for name, value in evidence.items() if name != "own"]
+    return [words.figure(name, value) for name, value in evidence.items() if name not in ("own", MAPPING)]
 
 
 def _faults(measured: Measured) -> Iterator[dict[str, Any]]:

@@ -7,7 +7,8 @@
   observations.jsonl   the nodes' answers to Status requests
   worker_states.jsonl  the workers' states, as the leader reported them
   results.json         validity and verdicts
-  nodes/               the cluster's files: <node>/ (logs, event logs, WAL, metrics), lag.jsonl, exits.jsonl
+  nodes/               the cluster's files: <node>/ (logs, event logs, WAL, metrics), lag.jsonl, exits.jsonl,
+                       and raft.jsonl with the messages between Raft nodes
   hidden.json          the positions of known secrets in these files, if any (reports/stored/secret_places.py)
   report.html
 <root>/latest          the newest run; index.html lists all
@@ -37,6 +38,7 @@ from crosswind.checkers.formats.json_text import content, loads
 from crosswind.checkers.formats.jsonl import parse_ops, read_records, write_ops
 from crosswind.checkers.history import History, HistoryError, Op
 from crosswind.checkers.raft.events import load_events
+from crosswind.checkers.raft.messages.recording import Recording
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.verdict import Anomaly, Dependency, Validity, Verdict, worst
 from crosswind.reports.stored import secret_places
@@ -286,6 +288,7 @@ def _read_run(path: Path, read_ops: Callable[[Path, bool], Sequence[Op]]) -> Run
             worker_states=_read_dicts(path / "worker_states.jsonl"),
             lag=_read_lag(path / "nodes" / "lag.jsonl"),
             facts=meta.get("facts") or RunFacts(),
+            raft=Recording.of_run(path),
         )
     except HistoryError as error:
         raise RecordError(str(error)) from None

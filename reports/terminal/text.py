@@ -11,11 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.history import History
+from crosswind.checkers.raft.messages.verdicts import mapping_of
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.checkers.words import count
 from crosswind.reports import isolation, words
 from crosswind.reports.findings import RunFinding, counted, find
 from crosswind.reports.measure import Measured, measure
+from crosswind.reports.raft.sequence import NOTATION, as_lines
 from crosswind.reports.rows import Row
 from crosswind.reports.secrets import hide
 from crosswind.reports.spans import leader_changes
@@ -87,7 +89,7 @@ def failure(path: Path, *, colour: bool = False) -> str:
     """Explain why the run in `path` did not pass, in about ten short lines. Raises RecordError.
 
     The text gives the reason, the operations, the leader and the faults at that time, the report's path, and the
-    command to repeat the run. Only a long sentence, a crash point or SQL can make it exceed ten lines.
+    command to repeat the run. Only a long sentence, a crash point, SQL or Raft's messages make it longer.
     """
     run = skim(path)
     measured, findings = findings_of(run)
@@ -144,6 +146,8 @@ def findings_of(run: Run) -> tuple[Measured, list[RunFinding]]:
 
 def story(finding: RunFinding, room: int = 6) -> list[str]:
     """Describe a finding in about `room` lines: its headline, its rows, the model that holds, and its context."""
+    if finding.proof:
+        return _lesson(finding)
     model_lines = _wrapped(finding.holds)
     room -= len(model_lines)
     min_context_height = len(_wrapped(finding.context, 2 if finding.loss else 1))
@@ -161,6 +165,35 @@ def story(finding: RunFinding, room: int = 6) -> list[str]:
         context = re.sub(r", for [^),]*", "", context)
     context_lines = _first_clauses(context, max(_MIN_CONTEXT_ROOM, max_context_height))
     return [*headline_lines, *_table(rows), *model_lines, *context_lines]
+
+
+def _lesson(finding: RunFinding) -> list[str]:
+    """Describe a finding that Raft's messages prove. Nothing is left out, since each step is part of the proof."""
+    lines = _wrapped(finding.headline)
+    lines += [f"  {line}" for line in as_lines(finding.proof)]
+    lines += [f"  ({NOTATION})", "usual causes:"]
+    for cause in finding.causes:
+        lines += textwrap.wrap(cause, WIDTH, initial_indent="  - ", subsequent_indent="    ")
+    if effect := finding.seen_by_clients:
+        seen = words.first_sentence(words.readable(effect.anomaly.message))
+        lines += _wrapped(f"clients later saw {effect.anomaly.kind}: {seen}", 3)
+    return lines
+
+
+def raft_lines(run: Run) -> list[str]:
+    """Return how a run's Raft messages were read, and its first finding that they prove; [] if it has neither."""
+    lines = mapping_lines(run.verdicts or ())
+    if run.history.raft and run.validity is Validity.NO:
+        _, findings = findings_of(run)
+        if finding := next((finding for finding in findings if finding.proof), None):
+            lines += ["", *_finding_lines(run, finding, MOST_LINES)]
+    return lines
+
+
+def mapping_lines(verdicts: Sequence[Verdict]) -> list[str]:
+    """Say which of the system's fields were read as which of Raft's; [] if no messages were read."""
+    mapping = [f"  {words.visible(line)}" for line in mapping_of(verdicts)]
+    return ["Raft's messages were read as:", *mapping] if mapping else []
 
 
 def _first_clauses(text: str, max_lines: int) -> list[str]:

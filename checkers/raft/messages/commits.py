@@ -1,0 +1,117 @@
+"""The rules about what a leader may commit (Raft, §5.3 and §5.4.2). They need a whole recording and fixed members."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterator
+
+from crosswind._raft_messages import AppendEntries, AppendEntriesReply, Message, RequestVote
+from crosswind.checkers.raft.guarantees import majority_of
+from crosswind.checkers.raft.messages.conditions import Conditions
+from crosswind.checkers.raft.messages.proof import violation
+from crosswind.checkers.raft.messages.recording import Paired, Recording, term_of
+from crosswind.checkers.raft.messages.reigns import Reign, last_index
+from crosswind.checkers.verdict import Anomaly
+from crosswind.checkers.words import listed
+
+
+class Replication:
+    """The earliest time at which a leader could have committed each index.
+
+    Each doubt counts for the leader: it has all its entries on disk, and it reads every acknowledgement at once.
+    """
+
+    def __init__(self, recording: Recording) -> None:
+        self._recording = recording
+        # Both lists grow. From each time on, all entries up to the index may be committed.
+        self._indices: list[int] = []
+        self._times_ns: list[int] = []
+        matches: dict[tuple[str, int], dict[str, int]] = defaultdict(dict)
+        for reign, index, (reply, _) in _acknowledgements(recording):
+            match_indices = matches[reign.leader, reign.term]
+            if index <= match_indices.get(reply.sender, -1):
+                continue
+            match_indices[reply.sender] = index
+            if self._indices and index <= self._indices[-1]:
+                continue
+            safe_index = self._safe_index(reign, match_indices)
+            if not self._indices or safe_index > self._indices[-1]:
+                self._indices.append(safe_index)
+                self._times_ns.append(reply.seen_ns)
+
+    def earliest_commit_ns(self, index: int) -> float:
+        """Return when an index could first be committed, or infinity if it never could."""
+        if len(self._recording.setup.voters) == 1:
+            return 0
+        position = bisect_left(self._indices, index)
+        return self._times_ns[position] if position < len(self._indices) else math.inf
+
+    def _safe_index(self, reign: Reign, match_indices: dict[str, int]) -> int:
+        """Return the highest index that a leader may commit. An older entry is safe too once every voter has it."""
+        voters = self._recording.setup.voters
+        indices = [match_indices.get(voter, -1) for voter in voters if voter != reign.leader]
+        indices.append(max(match_indices.values()))  # The leader has whatever it has sent.
+        indices.sort(reverse=True)
+        on_majority = indices[majority_of(voters) - 1]
+        sighting = reign.log.get(on_majority)
+        return on_majority if sighting is None or sighting.term >= reign.term else indices[-1]
+
+
+def commit_needs_majority(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
+    """Find leaders that called an index committed before a majority had it with an entry of some leader's own term.
+
+    An acknowledgement is seen before the leader reads it. A new leader inherits its commit index, so the majority may
+    be that of another term. Entries from before the first election may have been committed from the start.
+    """
+    replication = Replication(recording)
+    claims = (message.body for message, _ in recording.ballots if isinstance(message.body, RequestVote))
+    initial_index = next((claim.last_log_index for claim in claims), 0)
+    for reign in recording.reigns:
+        for index, message in reign.commits:
+            is_early = message.seen_ns < replication.earliest_commit_ns(index)
+            if is_early and index > initial_index and conditions.can_count(message.seen_ns):
+                yield _early_commit(recording, reign, index, message)
+                break
+
+
+def _early_commit(recording: Recording, reign: Reign, index: int, commit: Message) -> Anomaly:
+    """Describe a commit that came too early, with each follower's best acknowledgement until then."""
+    best: dict[str, tuple[int, Paired]] = {}
+    for acknowledged_reign, match_index, (reply, request) in _acknowledgements(recording):
+        if reply.seen_ns > commit.seen_ns:
+            break
+        if acknowledged_reign is reign and (reply.sender not in best or match_index > best[reply.sender][0]):
+            best[reply.sender] = (match_index, (reply, request))
+    proof = [message for _, pair in best.values() for message in pair]
+
+    voters = recording.setup.voters
+    holders = {reign.leader, *(node for node, (match_index, _) in best.items() if match_index >= index)}
+    holders.intersection_update(voters)
+    text = f"{reign.leader} committed entry {index} in term {reign.term}"
+    if len(holders) >= majority_of(voters):
+        text += " by counting its replicas, but no entry of that term had reached a majority"
+        return violation("committed-old-term", text, *proof, commit)
+    text += f", when only {len(holders)} of {len(voters)} nodes had confirmed it ({listed(sorted(holders))})"
+    return violation("commit-without-majority", text, *proof, commit)
+
+
+def _acknowledgements(recording: Recording) -> Iterator[tuple[Reign, int, Paired]]:
+    """Yield each success with its leader's reign, and with the highest index that it can stand for."""
+    # {(leader, term, follower): the highest index that was sent}
+    sent_indices: dict[tuple[str, int, str], int] = defaultdict(int)
+    for message, request in recording.messages:
+        body = message.body
+        if isinstance(body, AppendEntries):
+            link = (message.sender, body.term, message.receiver)
+            sent_indices[link] = max(sent_indices[link], last_index(body))
+        elif isinstance(body, AppendEntriesReply) and body.success:
+            reign = recording.reigns.get(message.receiver, term_of(message, request))
+            if reign is None:
+                continue
+            if request and isinstance(request.body, AppendEntries):
+                index = max(last_index(request.body), body.match_index or 0)
+            else:
+                index = body.match_index or sent_indices[reign.leader, reign.term, message.sender]
+            yield reign, index, (message, request)

@@ -1,0 +1,124 @@
+"""The rules that compare the leaders' logs (Raft, §5.3 and §5.4). They hold at any time, and with any members."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from crosswind._raft_messages import Message, RequestVote
+from crosswind.checkers.raft.guarantees import Entries
+from crosswind.checkers.raft.messages.conditions import Conditions
+from crosswind.checkers.raft.messages.proof import violation
+from crosswind.checkers.raft.messages.recording import Recording
+from crosswind.checkers.raft.messages.reigns import entries_in, terms_in
+from crosswind.checkers.verdict import Anomaly
+
+
+def logs_match(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
+    """Find different entries with the same index and term. A term's only leader creates one entry for each index."""
+    entries: Entries[Message] = Entries()
+    for message in _requests(recording):
+        for index, entry, previous_term in entries_in(message):
+            if entry.term <= 0:
+                continue
+            # Before the first entry, the field may hold anything.
+            known_previous_term = previous_term if previous_term > 0 and index > 1 else None
+            mismatch = entries.held(index, entry.term, entry.digest, known_previous_term, message)
+            if mismatch is None:
+                continue
+            text = f"{message.sender} sent entry {index} of term {entry.term}"
+            if mismatch.kind == "log-mismatch":
+                text += f" with other content than {mismatch.proof.sender} had sent for that index and term"
+            else:
+                text += (
+                    f" after an entry of term {previous_term}, but {mismatch.proof.sender} had sent it after one of"
+                    f" term {mismatch.previous_term}"
+                )
+            yield violation(mismatch.kind, text, mismatch.proof, message)
+            break
+
+
+def entries_keep_their_index(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
+    """Find entries whose own index is not the one at which they were sent.
+
+    A system may count the two from different starts, so the first entry tells the usual difference.
+    """
+    offset = None
+    for message in _requests(recording):
+        for index, entry, _ in entries_in(message):
+            if not entry.index:
+                continue
+            if offset is None:
+                offset = entry.index - index
+            if entry.index != index + offset:
+                text = f"{message.sender} sent its entry {entry.index} in the place of entry {index + offset}"
+                yield violation("misplaced-entry", text, message)
+                break
+
+
+def leader_only_appends(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
+    """Find leaders that showed two terms for one index. A leader never overwrites its own log (figure 3)."""
+    for reign in recording.reigns:
+        for message in reign.requests:
+            for index, term in terms_in(message):
+                first = reign.log[index]
+                if first.term != term:
+                    text = (
+                        f"while it led term {reign.term}, {reign.leader} gave its entry {index} first term"
+                        f" {first.term} and then term {term}"
+                    )
+                    yield violation("leader-log-changed", text, first.message, message)
+                    break
+
+
+def leader_has_committed_entries(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
+    """Find leaders that lack an entry which the leader of an earlier term called committed.
+
+    Such a leader stood for election with an older log, or shows another entry at that index. Only the order of the
+    terms matters, and not that of the messages (§5.4.3).
+    """
+    committed = recording.reigns.committed
+    claims = _best_claims(recording)
+    # The indices whose commits do not bind the current reign yet. Those of the earliest term come last.
+    later_commits = sorted(committed, key=lambda index: -committed[index].message.body.term)
+    required_index = -1
+    for reign in recording.reigns.by_term():
+        while later_commits and committed[later_commits[-1]].message.body.term < reign.term:
+            required_index = max(required_index, later_commits.pop())
+
+        required = committed.get(required_index)
+        if required and (reign.leader, reign.term) in claims:
+            (last_term, last_index), candidacy = claims[reign.leader, reign.term]
+            if (last_term, last_index) < (required.term, required_index):
+                text = (
+                    f"{reign.leader} won term {reign.term} with a log that ends with entry {last_index} of term"
+                    f" {last_term}, but {required.message.sender} had committed entry {required_index} of term"
+                    f" {required.term}"
+                )
+                yield violation("leader-incomplete", text, required.message, candidacy, reign.first)
+                continue
+
+        for index, sighting in reign.log.items():
+            commit = committed.get(index)
+            if commit and commit.term != sighting.term and commit.message.body.term < reign.term:
+                text = (
+                    f"{reign.leader} led term {reign.term} with an entry {index} of term {sighting.term}, but"
+                    f" {commit.message.sender} had committed one of term {commit.term} there"
+                )
+                yield violation("leader-incomplete", text, commit.message, sighting.message)
+                break
+
+
+def _best_claims(recording: Recording) -> dict[tuple[str, int], tuple[tuple[int, int], Message]]:
+    """Return {(candidate, term): the most up-to-date (term, index) that it claimed, and that request}."""
+    claims: dict[tuple[str, int], tuple[tuple[int, int], Message]] = {}
+    for message, _ in recording.ballots:
+        if isinstance(message.body, RequestVote):
+            candidacy = (message.sender, message.body.term)
+            last_entry = (message.body.last_log_term, message.body.last_log_index)
+            if candidacy not in claims or last_entry > claims[candidacy][0]:
+                claims[candidacy] = (last_entry, message)
+    return claims
+
+
+def _requests(recording: Recording) -> Iterator[Message]:
+    return (message for reign in recording.reigns for message in reign.requests)

@@ -1,0 +1,137 @@
+"""The recorded messages of a run, in order of time, and each reply with its request."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property, partial
+from operator import attrgetter
+from pathlib import Path
+
+from crosswind._raft_messages import (
+    MESSAGES_FILE,
+    AppendEntries,
+    AppendEntriesReply,
+    End,
+    Gap,
+    InstallSnapshot,
+    InstallSnapshotReply,
+    Line,
+    Message,
+    RequestVote,
+    RequestVoteReply,
+    Setup,
+    decode_line,
+)
+from crosswind.checkers.raft.messages.reigns import Reigns
+from crosswind.checkers.raft.messages.roles import Sign, signs_by_node
+
+_REQUEST_TYPES: dict[type, type] = {
+    RequestVoteReply: RequestVote,
+    AppendEntriesReply: AppendEntries,
+    InstallSnapshotReply: InstallSnapshot,
+}
+# A message, and the request that it answers. That is None for a request, and for a reply whose request is not known.
+Paired = tuple[Message, Message | None]
+
+
+class Recording:
+    """A run's messages. `read` is called only when they are needed, since most readers of a run need none."""
+
+    def __init__(self, read: Callable[[], Iterable[Line]]) -> None:
+        self._read = read
+
+    @classmethod
+    def of_run(cls, directory: Path) -> Recording | None:
+        """Return the recording in a run's directory, or None if the run has none."""
+        path = directory / MESSAGES_FILE
+        return cls(partial(_read_lines, path)) if path.exists() else None
+
+    @cached_property
+    def _lines(self) -> list[Line]:
+        return list(self._read())
+
+    @cached_property
+    def setup(self) -> Setup:
+        return next((line for line in self._lines if isinstance(line, Setup)), Setup(voters=()))
+
+    @cached_property
+    def gaps(self) -> list[Gap]:
+        """Return the gaps in order of time. A recording that lacks its first or last line has a gap from the start."""
+        gaps = [line for line in self._lines if isinstance(line, Gap)]
+        if not self.setup.voters or self.end_ns is None:
+            gaps.append(Gap(0, "the recording was cut short"))
+        for message, request in self.messages:
+            if request is None and is_accepted(message) and not message.body.term:
+                reason = "a reply has no term, and its request is not known"
+                gaps.append(Gap(message.seen_ns, reason, message.sender, message.receiver))
+                break
+        return sorted(gaps, key=attrgetter("time_ns"))
+
+    @cached_property
+    def end_ns(self) -> int | None:
+        return next((line.time_ns for line in reversed(self._lines) if isinstance(line, End)), None)
+
+    @cached_property
+    def messages(self) -> list[Paired]:
+        """Return the messages in order of time. Pre-votes are left out, since they bind nobody."""
+        messages = [line for line in self._lines if isinstance(line, Message)]
+        messages.sort(key=attrgetter("seen_ns"))
+        return [pair for pair in _paired(messages) if not _is_pre_vote(pair[1] or pair[0])]
+
+    @cached_property
+    def ballots(self) -> list[Paired]:
+        """Return the requests for votes, and their replies."""
+        return [pair for pair in self.messages if isinstance(pair[0].body, (RequestVote, RequestVoteReply))]
+
+    @cached_property
+    def reigns(self) -> Reigns:
+        return Reigns((message for message, _ in self.messages), self.gaps)
+
+    @cached_property
+    def signs(self) -> dict[str, list[Sign]]:
+        return signs_by_node(self.messages)
+
+
+def is_accepted(reply: Message) -> bool:
+    """Return whether a message grants a vote or accepts entries."""
+    body = reply.body
+    if isinstance(body, AppendEntriesReply):
+        return body.success
+    return isinstance(body, RequestVoteReply) and body.vote_granted
+
+
+def term_of(reply: Message, request: Message | None) -> int:
+    """Return the term for which a reply counts. Its own field may still have the term from before the request."""
+    return (request or reply).body.term
+
+
+def _is_pre_vote(message: Message) -> bool:
+    return isinstance(message.body, (RequestVote, RequestVoteReply)) and message.body.is_pre_vote
+
+
+def _paired(messages: Iterable[Message]) -> Iterator[Paired]:
+    open_calls: dict[tuple[type, str, str, int, int], Message] = {}
+    for message in messages:
+        request = None
+        if message.call is not None:
+            body_type = type(message.body)
+            if request_type := _REQUEST_TYPES.get(body_type):
+                call = (request_type, message.receiver, message.sender, message.connection, message.call)
+                request = open_calls.pop(call, None)
+            else:
+                call = (body_type, message.sender, message.receiver, message.connection, message.call)
+                open_calls[call] = message
+        yield message, request
+
+
+def _read_lines(path: Path) -> Iterator[Line]:
+    """Yield a file's records. What cannot be read may have been any message, so it is a gap from the start."""
+    try:
+        with path.open("rb") as file:
+            for number, line in enumerate(file, 1):
+                try:
+                    yield decode_line(line)
+                except ValueError as error:
+                    yield Gap(0, f"{MESSAGES_FILE}:{number} is damaged ({error})")
+    except OSError as error:
+        yield Gap(0, f"{MESSAGES_FILE} cannot be read ({error.strerror})")

@@ -1,0 +1,202 @@
+"""Which checker has which rules, and when its verdict is undecided or vacuous."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from itertools import islice
+from typing import Any, NamedTuple
+
+from crosswind.checkers.formats.bulk import collector_paused
+from crosswind.checkers.history import History
+from crosswind.checkers.raft.messages import commits, elections, logs, promises
+from crosswind.checkers.raft.messages.conditions import Conditions
+from crosswind.checkers.raft.messages.recording import Recording, is_accepted
+from crosswind.checkers.raft.messages.writes import LogOfWrites
+from crosswind.checkers.verdict import ANOMALIES_NAMED, Anomaly, Validity, Verdict, conclude, worst
+from crosswind.checkers.words import count, listed, name_call
+
+Rule = Callable[[Recording, Conditions], Iterator[Anomaly]]
+COMMITTED_LOG = "committed-log"
+# The checker whose verdict also tells how the messages were read.
+_FIRST = "single-leader"
+MAPPING = "mapping"
+
+
+class _Checker(NamedTuple):
+    """A checker's rules, and what its pass says.
+
+    holds:          what any pass says. `_figures` fills it in
+    holds_if_fixed: what it says too if the members were fixed
+    """
+
+    rules: tuple[Rule, ...]
+    holds: str
+    holds_if_fixed: str = ""
+
+
+RULES = {
+    "single-leader": _Checker(
+        (elections.leader_is_elected, elections.one_leader_per_term),
+        "one leader per term in {terms}",
+        "a majority elected each leader",
+    ),
+    "one-vote": _Checker((elections.one_vote_per_term,), "{votes}, at most one per node and term"),
+    "log-matching": _Checker(
+        (logs.entries_keep_their_index, logs.leader_only_appends, logs.logs_match),
+        "{entries} entries were the same whenever a leader sent them",
+    ),
+    "leader-completeness": _Checker(
+        (
+            commits.commit_needs_majority,
+            promises.candidate_invents_no_entry,
+            promises.vote_needs_current_log,
+            logs.leader_has_committed_entries,
+        ),
+        "no later leader lacked one of {committed} committed entries",
+        "each commit had a majority, and no candidate invented an entry",
+    ),
+    "monotone": _Checker(
+        (elections.term_never_falls, promises.acknowledged_entries_stay),
+        "no node went back on a term or an acknowledged entry in {messages}",
+    ),
+}
+
+
+@collector_paused()
+def by_messages(name: str, history: History) -> Verdict:
+    """Return the verdict of one of Raft's checkers on the messages of a run, which must have a recording."""
+    recording = history.raft
+    assert recording is not None
+    conditions = Conditions.of(recording, history)
+    if name == COMMITTED_LOG:
+        return _committed_log(history, recording, conditions)
+
+    checker = RULES[name]
+    # A broken node may break a rule with every message, and only the first violations tell anything.
+    anomalies = [
+        anomaly for rule in checker.rules for anomaly in islice(rule(recording, conditions), ANOMALIES_NAMED)
+    ]
+    summary, warnings = _as_far_as_decided(
+        checker.holds.format_map(_figures(recording)), checker.holds_if_fixed, conditions
+    )
+    if conditions.erasures and name in ("one-vote", "monotone"):
+        faults = listed(sorted({fault.nemesis for fault in conditions.erasures}))
+        summary += f"; not judged across {faults}, which may erase a node's files"
+    evidence: dict[str, Any] = {"messages": len(recording.messages)}
+    if name == _FIRST and not history.events:
+        evidence[MAPPING] = list(recording.setup.mapping)
+        if not recording.setup.tells_operations:
+            warnings.append(f"{COMMITTED_LOG} was not checked; it needs crosswind.Raft(operation=…)")
+    return conclude(
+        name,
+        summary,
+        anomalies=_in_order(anomalies),
+        unknown=_gaps(recording),
+        vacuous=_why_vacuous(name, recording),
+        evidence=evidence,
+        warnings=warnings,
+    )
+
+
+def by_all_sources(name: str, event_checker: Callable[[History], Verdict], history: History) -> Verdict:
+    """Judge by the nodes' event logs and by their messages, as far as the run has them. The worse verdict counts."""
+    if history.raft is None:
+        return event_checker(history)
+    if "system" in history.facts:  # Only the orchestrator writes event logs.
+        return by_messages(name, history)
+    by_events = event_checker(history)
+    is_alone = len(history.raft.setup.voters) == 1
+    if is_alone or (name == COMMITTED_LOG and not history.raft.setup.tells_operations):
+        return by_events
+
+    verdict = by_messages(name, history)
+    evidence = by_events.evidence | {"messages": len(history.raft.messages)}
+    if worst([by_events, verdict]) is not by_events.valid:
+        return replace(verdict, evidence=evidence | verdict.evidence)
+    if by_events.valid is Validity.YES:
+        return replace(by_events, summary=f"{by_events.summary}; the messages agree", evidence=evidence)
+    return replace(by_events, evidence=evidence)
+
+
+def mapping_of(verdicts: Iterable[Verdict]) -> list[str]:
+    """Return the lines that say which of the system's fields were read as which of Raft's."""
+    return [
+        line
+        for verdict in verdicts
+        if verdict.checker == _FIRST
+        for line in verdict.evidence.get(MAPPING, ())
+    ]
+
+
+def _committed_log(history: History, recording: Recording, conditions: Conditions) -> Verdict:
+    log = LogOfWrites(history, recording, conditions)
+    summary, warnings = _as_far_as_decided(
+        f"the order of the committed log fits {count(len(log.acknowledged), 'acknowledged write')} and their reads",
+        "each write was committed before its answer",
+        conditions,
+    )
+    vacuous = _why_vacuous(COMMITTED_LOG, recording)
+    operations = (sent.entry.operation for sent in reversed(recording.reigns.sent.values()))
+    example = next(filter(None, operations), None)
+    unmatched = [
+        f"no entry holds any acknowledged {f}, such as {name_call(call)}; the class's `operation` should return"
+        f" ({f!r}, key, …, value) for it, and last returned {example!r}"
+        for f, call in log.unmatched.items()
+    ]
+    return conclude(
+        COMMITTED_LOG,
+        summary,
+        anomalies=_in_order(log.anomalies()),
+        unknown=_gaps(recording) + ([] if vacuous else unmatched),
+        vacuous=vacuous or ([] if log.acknowledged else ["no write was acknowledged"]),
+        evidence={"acknowledged": len(log.acknowledged), "committed": len(recording.reigns.committed)},
+        warnings=warnings,
+    )
+
+
+def _as_far_as_decided(holds: str, holds_if_fixed: str, conditions: Conditions) -> tuple[str, list[str]]:
+    """Return what a pass says, and a warning about the rules that a change of members leaves undecided."""
+    if not holds_if_fixed:
+        return holds, []
+    if conditions.why_not_fixed:
+        return holds, [f"undecided whether {holds_if_fixed}, since {conditions.why_not_fixed}"]
+    return f"{holds}; {holds_if_fixed}", []
+
+
+def _in_order(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
+    """Sort anomalies by time, and leave out those that only repeat an earlier one."""
+    firsts: dict[str, Anomaly] = {}
+    for anomaly in sorted(anomalies, key=lambda anomaly: anomaly.time_ns or 0):
+        firsts.setdefault(anomaly.message, anomaly)
+    return list(firsts.values())
+
+
+def _figures(recording: Recording) -> dict[str, str]:
+    return {
+        "terms": count(len(recording.reigns), "term"),
+        "votes": count(sum(is_accepted(message) for message, _ in recording.ballots), "vote"),
+        "entries": f"{len(recording.reigns.sent):,}",
+        "committed": f"{len(recording.reigns.committed):,}",
+        "messages": count(len(recording.messages), "message"),
+    }
+
+
+def _gaps(recording: Recording) -> list[str]:
+    reasons: dict[str, str] = {}
+    for gap in recording.gaps:
+        link = f" from {gap.sender} to {gap.receiver}" if gap.sender and gap.receiver else ""
+        reasons.setdefault(gap.reason, f"messages{link} are missing: {gap.reason}")
+    return list(reasons.values())[:ANOMALIES_NAMED]
+
+
+def _why_vacuous(name: str, recording: Recording) -> list[str]:
+    if not recording.messages:
+        return ["no message of Raft was read between the nodes"]
+    if not recording.reigns or not any(is_accepted(message) for message, _ in recording.ballots):
+        return [
+            f"no election was read in {count(len(recording.messages), 'message')}; kill or isolate the leader"
+        ]
+    if name not in ("single-leader", "one-vote") and not recording.reigns.committed:
+        return ["no leader called an entry committed"]
+    return []

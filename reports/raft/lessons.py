@@ -1,0 +1,193 @@
+"""For each violation that messages can prove: the rule, its place in Raft's paper, and the usual causes."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from crosswind.checkers.raft.messages.proof import messages_of
+from crosswind.checkers.verdict import Anomaly
+
+
+class Lesson(NamedTuple):
+    rule: str
+    section: str
+    causes: tuple[str, ...]
+
+    @property
+    def title(self) -> str:
+        return f"{self.rule} (Raft, §{self.section})"
+
+
+_UNSAVED_VOTE = "currentTerm and votedFor are not saved and synced before the reply, or not read at the start"
+_SNAPSHOT_OFFSET = "a log index is taken for a position in the log after a snapshot has shortened it"
+_UNCHECKED_PREVIOUS = (
+    "AppendEntries does not compare prevLogTerm, or keeps entries that conflict with the leader's"
+)
+_WRONG_COMPARISON = (
+    "RequestVote does not compare the last terms first, and the lengths only if these are equal"
+)
+
+LESSONS = {
+    "two-leaders": Lesson(
+        "A term has at most one leader",
+        "5.2",
+        (_UNSAVED_VOTE, "a candidate counts votes of another term", "the nodes disagree about the members"),
+    ),
+    "no-majority": Lesson(
+        "A leader needs the votes of a majority in its term",
+        "5.2",
+        (
+            "the candidate counts a late reply from an earlier election, a refusal, or one voter twice",
+            "the majority is computed from the peers alone, or from those that answer",
+        ),
+    ),
+    "never-stood": Lesson(
+        "Only the winner of a term's election sends entries in it",
+        "5.2",
+        (
+            "the sender of AppendEntries reads currentTerm without checking, under the same lock, that it still leads",
+            "a leader adopts a later term without becoming a follower",
+            "a candidate wins by late votes from an earlier term, or without any",
+        ),
+    ),
+    "two-votes": Lesson(
+        "A node votes for at most one candidate in a term",
+        "5.2",
+        (
+            f"after a restart: {_UNSAVED_VOTE}",
+            "votedFor is cleared without a new term, for example whenever the node becomes a follower",
+            "RequestVote does not check votedFor, or does not set it",
+        ),
+    ),
+    "term-fell": Lesson(
+        "A node's term never falls, not even in a restart",
+        "5.1",
+        (
+            f"after a restart: {_UNSAVED_VOTE}",
+            "a handler adopts a message's term without checking that it is later",
+        ),
+    ),
+    "old-message-obeyed": Lesson(
+        "A node refuses requests from an earlier term",
+        "5.1",
+        ("the handler does not compare the request's term with currentTerm, or goes on after it has",),
+    ),
+    "log-lost": Lesson(
+        "A node keeps the entries that it has acknowledged",
+        "5.3",
+        (
+            "after a restart: entries are not saved and synced before the reply, or not read at the start",
+            "AppendEntries cuts the log although no entry conflicts, so a late request removes newer entries",
+            "InstallSnapshot drops later entries, or AppendEntries mishandles entries that a snapshot covers",
+            "a candidate reports another entry than its last, for example when a snapshot has emptied its log",
+        ),
+    ),
+    "vote-for-less": Lesson(
+        "A vote goes only to a log that is as up to date as the voter's",
+        "5.4.1",
+        (_WRONG_COMPARISON, "the voter has lost entries, or overlooks those in its snapshot"),
+    ),
+    "false-claim": Lesson(
+        "A candidate tells the truth about its log",
+        "5.4.1",
+        (
+            "lastLogTerm is taken from currentTerm, and not from the last entry",
+            "a node that is not the leader appends a client's command to its log",
+        ),
+    ),
+    "log-mismatch": Lesson(
+        "Entries with the same index and term are equal",
+        "5.3",
+        (
+            "a node that is no longer the leader appends a client's command under the new term",
+            "a follower appends entries at its log's end, and not after prevLogIndex",
+            "a node leads a term again after a restart",
+            _SNAPSHOT_OFFSET,
+        ),
+    ),
+    "prefix-mismatch": Lesson(
+        "Logs that share an entry are equal before it", "5.3", (_UNCHECKED_PREVIOUS, _SNAPSHOT_OFFSET)
+    ),
+    "misplaced-entry": Lesson(
+        "A request's entries follow prevLogIndex without a gap",
+        "5.3",
+        (
+            "as a follower, the node appended entries that it had already, or that its snapshot covers",
+            _SNAPSHOT_OFFSET,
+        ),
+    ),
+    "leader-log-changed": Lesson(
+        "A leader never overwrites its own log",
+        "5.3",
+        (
+            "prevLogTerm, or an entry's term, is not read from the log at that index",
+            "a node leads a term again after a restart",
+            _SNAPSHOT_OFFSET,
+        ),
+    ),
+    "commit-without-majority": Lesson(
+        "A leader commits only what a majority has acknowledged",
+        "5.3",
+        (
+            "matchIndex is set from the leader's present log, and not from the request that was answered",
+            "a reply from an earlier term is counted, or matchIndex is not reset after an election",
+            "the majority is too small, or the leader counts itself twice",
+        ),
+    ),
+    "committed-old-term": Lesson(
+        "A leader counts replicas only for entries of its own term",
+        "5.4.2",
+        ("the code that advances commitIndex does not check log[N].term == currentTerm (figure 8)",),
+    ),
+    "leader-incomplete": Lesson(
+        "A new leader has all committed entries",
+        "5.4",
+        (_WRONG_COMPARISON, "nodes have lost acknowledged entries in a restart", _UNCHECKED_PREVIOUS),
+    ),
+    "answered-before-commit": Lesson(
+        "A client learns of a write only after it is committed",
+        "5.3",
+        (
+            "the handler answers once the entry is in the leader's log, or when its wait ends for another reason",
+            "entries are applied before they are committed",
+            "the class's client takes an error for a success, or its `operation` misses some entries",
+        ),
+    ),
+    "answered-for-other-entry": Lesson(
+        "A client gets the result of its own entry",
+        "8",
+        ("the handler waits for an index, and does not check that the entry there still has its term",),
+    ),
+    "duplicate-apply": Lesson(
+        "A command takes effect once",
+        "8",
+        (
+            "a client or a forwarding node retries, and the state machine does not know the request's number",
+            "entries are applied again after a restart or a snapshot",
+        ),
+    ),
+    "wrong-content": Lesson(
+        "Every node applies all entries, in the log's order",
+        "5.4.3",
+        ("entries are applied concurrently", "a snapshot's state does not belong to its index"),
+    ),
+    "real-time-order": Lesson(
+        "The log's order fits real time", "8", ("a write was answered before its entry had its final place",)
+    ),
+    "stale-read": Lesson(
+        "A read returns the latest completed write",
+        "8",
+        (
+            "a node answers from its own state, although no majority has confirmed that it still leads",
+            "a new leader answers before it has applied an entry of its own term",
+            "a snapshot has replaced a newer state",
+        ),
+    ),
+}
+
+
+def lesson_of(anomaly: Anomaly) -> Lesson | None:
+    """Return the lesson of an anomaly that the recorded messages show, and None for any other."""
+    # A write that no node ever sent has no message to show.
+    is_from_messages = messages_of(anomaly) or anomaly.kind == "answered-before-commit"
+    return LESSONS.get(anomaly.kind) if is_from_messages else None

@@ -1,0 +1,261 @@
+"""Each thing that a correct Raft may do, beside the nearest thing that only a broken one does."""
+
+import pytest
+
+from crosswind._raft_messages import Entry, InstallSnapshot
+from tests.checkers.raft.talk import Talk
+
+TWINS = []
+
+
+def twins(kind):
+    """Register a story whose broken version has this first alarm, and whose correct version has none."""
+
+    def register(story):
+        TWINS.append(pytest.param(story, kind, id=story.__name__))
+        return story
+
+    return register
+
+
+@twins("two-votes")
+def pre_votes_bind_nobody(talk, broken):
+    talk.answer(talk.ask("a", "b", 2, is_pre_vote=not broken))
+    talk.elect("c", 2)
+
+
+@twins("two-votes")
+def a_wiped_node_forgets_its_vote(talk, broken):
+    talk.elect("a", 2)
+    talk.fault("kill" if broken else "wipe", "b")
+    talk.elect("c", 2)
+
+
+@twins("two-votes")
+def a_candidate_may_crash_before_it_saves_its_own_vote(talk, broken):
+    talk.ask("b", "a", 2)
+    talk.fault("pause" if broken else "kill", "b")
+    talk.elect("c", 2)
+
+
+@twins("no-majority")
+def a_learner_has_no_vote(talk, broken):
+    talk.elect("c", 2, voter="learner" if broken else "b")
+    talk.append("c", "b", 2, (1, 1))
+
+
+@twins("no-majority")
+def a_gap_may_hide_a_vote(talk, broken):
+    talk.ask("c", "b", 2)
+    if not broken:
+        talk.gap()
+    talk.append("c", "b", 2, (1, 1))
+    talk.gap()
+
+
+@twins("never-stood")
+def the_last_member_elects_itself(talk, broken):
+    talk.replicate("a", "bc", 1, (1, 1), [Entry(1, "", is_configuration=not broken)])
+    talk.append("a", "b", 2, (2, 1))
+
+
+@twins("two-leaders")
+def no_change_of_members_allows_two_leaders(talk, broken):
+    talk.fault("membership", "b")
+    talk.append("c", "b", 1 if broken else 2, (1, 1))
+
+
+@twins("term-fell")
+def a_reply_may_leave_late(talk, broken):
+    request = talk.append("a", "b", 1, (1, 1))
+    talk.elect("c", 2)
+    talk.answer(talk.append("a", "b", 1, (1, 1)) if broken else request)
+
+
+@twins("old-message-obeyed")
+def a_refusal_may_have_any_of_three_terms(talk, broken):
+    talk.elect("c", 2)
+    for term in (0, 1, 2):
+        talk.answer(talk.append("a", "b", 1, (1, 1)), yes=broken and term == 2, term=term)
+
+
+@twins("log-lost")
+def requests_overtake_each_other(talk, broken):
+    early = talk.append("a", "b", 1, (2, 1), [1])
+    talk.replicate("a", "b", 1, (1, 1), [1])
+    talk.answer(talk.append("a", "b", 1, (2, 1), [1]) if broken else early, yes=False)
+
+
+@twins("log-lost")
+def a_snapshot_explains_a_refusal(talk, broken):
+    if not broken:
+        talk.send("a", "b", InstallSnapshot(1, 5, 1))
+    talk.answer(talk.append("a", "b", 1, (1, 1)), yes=False)
+
+
+@twins("log-lost")
+def a_failing_disk_explains_a_refusal(talk, broken):
+    talk.fault("latency" if broken else "disk", "b", actions=["inject"])
+    talk.answer(talk.append("a", "b", 1, (1, 1), [1]), yes=False)
+
+
+@twins("log-lost")
+def an_unchecked_heartbeat_promises_nothing(talk, broken):
+    talk.replicate("a", "b", 1, *(((1, 1), [1]) if broken else ((2, 1), [])))
+    talk.ask("b", "c", 2)
+
+
+@twins("vote-for-less")
+def a_later_leader_may_cut_the_log(talk, broken):
+    talk.replicate("a", "b", 1, (1, 1), [1])
+    talk.fault("pause", "a")
+    if not broken:
+        talk.elect("c", 2, voter="a")
+        talk.append("c", "b", 2, (1, 1))
+    talk.elect("c", 3)
+
+
+@twins("false-claim")
+def a_silent_winner_has_entries_of_its_term(talk, broken):
+    talk.answer(talk.ask("c", "b", 2), yes=not broken)
+    talk.ask("c", "b", 3, last=(2, 2))
+
+
+@twins("log-mismatch")
+def an_entry_is_sent_again(talk, broken):
+    talk.append("a", "b", 1, (1, 1), [Entry(1, "x")])
+    talk.append("a", "c", 1, (1, 1), [Entry(1, "y" if broken else "x")])
+
+
+@twins("misplaced-entry")
+def entries_may_count_from_another_start(talk, broken):
+    talk.append("a", "b", 1, (1, 1), [Entry(1, "", 3), Entry(1, "", 3 if broken else 4)])
+
+
+@twins("commit-without-majority")
+def a_new_leader_inherits_the_commit_index(talk, broken):
+    talk.answer(talk.append("a", "c", 1, (1, 1), [1]), yes=not broken, term=0)
+    talk.elect("c", 2, last=(2, 1))
+    talk.append("c", "b", 2, (2, 1), commit=2)
+
+
+@twins("leader-log-changed")
+def a_deposed_sender_may_read_the_new_log(talk, broken):
+    talk.append("a", "b", 1, (1, 1), [1])
+    talk.elect("c", 2)
+    talk.replicate("c", "b" if broken else "a", 2, (1, 1), [2])
+    talk.append("a", "b", 1, (1, 1), [2], commit=2)
+
+
+@twins("committed-old-term")
+def an_old_entry_is_safe_on_all_nodes(talk, broken):
+    talk.elect("a", 2, last=(2, 1))
+    talk.replicate("a", "b" if broken else "bc", 2, (1, 1), [1])
+    talk.append("a", "b", 2, (2, 1), commit=2)
+
+
+@twins("leader-incomplete")
+def a_late_winner_need_not_have_later_commits(talk, broken):
+    talk.gap()
+    talk.append("a", "b", 3, (1, 1), [3], commit=2)
+    term = 4 if broken else 2
+    talk.ask("c", "b", term)
+    talk.append("c", "b", term, (1, 1))
+
+
+def write(talk, value, index, f="write", *, is_early=False):
+    talk.op("invoke", f, ["k", value])
+    request = talk.append("a", "b", 1, (index - 1, 1), [Entry(1, "", operation=(f, "k", str(value)))])
+    if is_early:
+        talk.op("ok", f, ["k", value])
+    talk.answer(request)
+    if not is_early:
+        talk.op("ok", f, ["k", value])
+    talk.append("a", "b", 1, (index, 1), commit=index)
+
+
+def read(talk, value):
+    talk.op("invoke", "read", ["k", None])
+    talk.op("ok", "read", ["k", value])
+
+
+@twins("answered-before-commit")
+def an_answer_may_precede_the_news_of_its_commit(talk, broken):
+    write(talk, 7, 2, is_early=broken)
+
+
+@twins("answered-for-other-entry")
+def another_leader_takes_the_index(talk, broken):
+    talk.op("invoke", "write", ["k", 7])
+    talk.append("a", "b", 1, (1, 1), [Entry(1, "", operation=("write", "k", 7))])
+    talk.elect("c", 2)
+    talk.replicate("c", "b", 2, (1, 1), [2])
+    talk.append("c", "a", 2, (2, 2), commit=2)
+    talk.op("ok" if broken else "info", "write", ["k", 7])
+
+
+@twins("duplicate-apply")
+def a_copy_in_the_log_has_no_effect(talk, broken):
+    write(talk, 7, 2)
+    write(talk, 8, 3)
+    talk.replicate("a", "b", 1, (3, 1), [Entry(1, "", operation=("write", "k", 7))])
+    talk.append("a", "b", 1, (4, 1), commit=4)
+    read(talk, 7 if broken else 8)
+
+
+@twins("stale-read")
+def a_delete_explains_an_empty_read(talk, broken):
+    write(talk, 7, 2)
+    if not broken:
+        talk.op("invoke", "delete", ["k", None], process=1)
+    read(talk, None)
+
+
+@twins("wrong-content")
+def a_list_has_the_order_of_the_log(talk, broken):
+    write(talk, 7, 2, "append")
+    write(talk, 8, 3, "append")
+    read(talk, [8, 7] if broken else [7, 8])
+
+
+@pytest.mark.parametrize(("story", "kind"), TWINS)
+@pytest.mark.parametrize("broken", [False, True])
+def test_only_the_broken_twin_is_blamed(story, kind, broken):
+    talk = Talk(tells_operations=True)
+    story(talk, broken)
+    assert talk.alarms()[:1] == ([kind] if broken else [])
+
+
+def validities(talk):
+    return {verdict.valid for verdict in talk.verdicts().values()}
+
+
+def test_a_whole_recording_passes_and_one_with_a_gap_is_undecided():
+    talk = Talk()
+    assert validities(talk) == {"yes"}
+    talk.gap()
+    assert validities(talk) == {"unknown"}
+    assert talk.verdicts()["one-vote"].summary == "messages from a to b are missing: bad bytes"
+
+
+def test_a_recording_without_an_election_is_vacuous():
+    talk = Talk()
+    del talk.lines[1:3]
+    assert validities(talk) == {"vacuous"}
+
+
+def test_a_pass_claims_no_majority_if_the_members_changed():
+    verdict = Talk(fixed_members=False).verdicts()["single-leader"]
+    assert verdict.summary == "one leader per term in 1 term"
+    assert "undecided whether a majority elected each leader" in verdict.warnings[0]
+    assert "committed-log was not checked" in verdict.warnings[1]
+
+
+def test_operations_that_fit_no_write_blame_nobody():
+    talk = Talk(tells_operations=True)
+    talk.op("invoke", "write", ["k", 7])
+    talk.replicate("a", "b", 1, (1, 1), [Entry(1, "", operation=("write", "/keys/k", 7))])
+    talk.op("ok", "write", ["k", 7])
+    verdict = talk.verdicts()["committed-log"]
+    assert verdict.valid == "unknown"
+    assert "/keys/k" in verdict.summary
