@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.addresses import Address, listen
+from crosswind.clusters.machine.capture import Capture
 from crosswind.clusters.machine.host import accept
 from crosswind.clusters.netns.ends import CLIENTS, End
 from crosswind.clusters.netns.hosts.redirects import redirect, stand_in
@@ -32,7 +33,7 @@ class Relays:
 
     They switch that thread between the network namespaces of the hosts.
 
-    taps:   if None, connections between hosts are not intercepted
+    taps:   if None, connections between hosts are intercepted only after `capture_between`
     direct: {node: {port name: address}}. Each address is on the clients' loopback interface, and bypasses all faults
     """
 
@@ -44,17 +45,27 @@ class Relays:
         """
         self._ends = ends
         self._taps = taps
+        self._ports = ports
+        self._captures: dict[str, Capture] = {}
         self._callers = {end.addresses[0]: name for name, end in ends.items()}
         self._connections: set[Connection] = set()
         self.direct = {
             node: {name: self._open_direct(node, port) for name, port in node_ports.items()}
             for node, node_ports in ports.items()
         }
-        if not taps:
-            return
+        if taps:
+            self._intercept(ports, spared=())
+
+    def capture_between(self, nodes: Sequence[str], capture: Capture) -> None:
+        """Copy the traffic of all later connections between these nodes. Raises ClusterError."""
+        self._captures = dict.fromkeys(nodes, capture)
+        if not self._taps:
+            self._intercept(nodes, spared=self._ends[CLIENTS].addresses[:1])
+
+    def _intercept(self, nodes: Iterable[str], spared: Sequence[str]) -> None:
         try:
-            for node, node_ports in ports.items():
-                self._open(node, set(node_ports.values()))
+            for node in nodes:
+                self._open(node, set(self._ports[node].values()), spared)
         except OSError as error:
             raise ClusterError(
                 f"exchanges between hosts cannot be watched ({error}); use the proxies, or try"
@@ -68,7 +79,7 @@ class Relays:
         asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, server)
         return f"127.0.0.1:{listener.getsockname()[1]}"
 
-    def _open(self, node: str, ports: set[int]) -> None:
+    def _open(self, node: str, ports: set[int], spared: Sequence[str]) -> None:
         namespaces.join(self._ends[node].namespace)
         host = self._ends[node].addresses[0]
         free_ports = (port for port in RELAY_PORTS if port not in ports)
@@ -77,7 +88,7 @@ class Relays:
             listener = listen((host, relay_port))
             asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, (host, port))
         if relays:
-            redirect(relays, self._callers)
+            redirect(relays, self._callers, spared)
 
     def _accept(self, listener: socket.socket, node: str, server: Address) -> None:
         """Accept a connection for a node, and relay it to the node's server."""
@@ -95,6 +106,7 @@ class Relays:
         # A Connection needs a link for each direction. One link without delay or faults serves for both, because
         # delays and faults between hosts are applied to the packets, outside of the relay.
         link = Link(*pair, 0.0, Random(0), http2=False)
+        is_captured = all(end in self._captures for end in pair)
         connection = Connection(
             caller,
             server,
@@ -103,6 +115,7 @@ class Relays:
             self._connections.discard,
             source_host=stand_in(address),  # A loopback address that represents the caller.
             new_socket=partial(_socket_on, self._ends[node].namespace),
+            captured=self._captures[node].open(*pair, server[1]) if is_captured else None,
         )
         # A connection from an unknown address, such as a direct one, is relayed without being inspected.
         if self._taps and address in self._callers:

@@ -25,6 +25,7 @@ from crosswind.clusters.container.leftovers import remove_after_kill
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import pipe, scratch
 from crosswind.clusters.machine.addresses import Pair, lease, remove_store_sockets
+from crosswind.clusters.machine.capture import Batch, Capture
 from crosswind.clusters.machine.host import check_limits
 from crosswind.clusters.machine.pipe import Tell
 from crosswind.clusters.process.processes import Processes
@@ -55,6 +56,7 @@ class Supervisor(Tapping, ProcessVerbs):
     def __init__(self, tell: Tell) -> None:
         self._tell = tell
         self._network: Network | None = None
+        self._capture = Capture()
         self._lock_fd: int | None = None
         self._store_block: int | None = None
         self._lock_waits: dict[str, LockWaits] = {}
@@ -169,6 +171,13 @@ class Supervisor(Tapping, ProcessVerbs):
         taps = self._open_taps(self._crash, seed, naming=True) if tapped else None
         self._relays = Relays({name: End(**end) for name, end in ends.items()}, ports, taps)
         return self._relays.direct
+
+    async def capture(self, nodes: list[str]) -> None:
+        """Begin to copy the traffic between these nodes, on the links or else in the relays."""
+        (self._network or self._relays).capture_between(nodes, self._capture)
+
+    async def take_capture(self) -> Batch:
+        return self._capture.take()
 
     async def hold_steps(
         self, workers: list[str], servers: dict[str, tuple[str, int]], pid: int, unwatched: Sequence[int] = ()

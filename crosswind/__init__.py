@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from crosswind.system.interface import Compacted, Fail, Fault, Node, Start, System
     from crosswind.system.program import Program
     from crosswind.system.program_client.client import ProgramClient
+    from crosswind.system.raft import Raft
     from crosswind.system.servers import (
         External,
         Kafka,
@@ -89,6 +90,7 @@ __all__ = [
     "Program",
     "ProgramClient",
     "RabbitMQ",
+    "Raft",
     "RecordError",
     "Recording",
     "Redis",
@@ -133,6 +135,7 @@ _HOMES = {
     "system.sql.client": ("SqlClient",),
     "system.program": ("Program",),
     "system.program_client.client": ("ProgramClient",),
+    "system.raft": ("Raft",),
     "system.servers": (
         "External",
         "Kafka",

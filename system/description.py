@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.system.interface import System
+from crosswind.system.raft import Raft
 from crosswind.system.servers import External
 from crosswind.system.spelling import UNKNOWN, is_close, is_used
 from crosswind.system.sql.client import SqlClient
@@ -81,6 +82,7 @@ class Description:
     versions: object = None
     can_downgrade: object = None
     upgrade_requires: Mapping[str, str] | None = None
+    raft: Raft | None = None
     count: object = 1
     restart: object = None
     parser: Any = None
@@ -112,6 +114,11 @@ class Description:
             value = getattr(system, name, None)
             if value is not None:
                 attributes[name] = value
+
+        # A class may use the name `raft` for something else, such as a port.
+        raft = attributes.pop("raft", None)
+        if raft is Raft or isinstance(raft, Raft):
+            attributes["raft"] = Raft() if raft is Raft else raft
 
         # A SQL client brings maintenance actions that change the schema. A user's system gets these actions only if it
         # lists no maintenance actions itself. A system that comes with Crosswind gets them in addition to its own.
@@ -164,7 +171,7 @@ class Description:
 
     @property
     def has_leaders(self) -> bool:
-        return any(part.leads is not None for part in (self, *self.parts.values()))
+        return self.raft is not None or any(part.leads is not None for part in (self, *self.parts.values()))
 
     @property
     def has_members(self) -> bool:
@@ -348,8 +355,8 @@ def _has_type_of(value: object, attribute: str) -> bool:
 
     This check keeps `port = 80` from being reported as a typo of `ports`.
     """
-    if attribute == "Client":
-        return isinstance(value, type)
+    if attribute in ("Client", "raft"):
+        return isinstance(value, type if attribute == "Client" else Raft)
     if attribute in ("ports", "roles", "nodes", "faults", "versions", "services"):
         return isinstance(value, Mapping | tuple | list) and bool(value)
     if attribute == "ready":

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from subprocess import CompletedProcess
 
     from crosswind.system.commands import Shell
+    from crosswind.system.raft import Raft
 
 # The attributes that say where the nodes of a system come from. A system's class has one of them.
 WAYS = ("start", "roles", "compose", "nodes")
@@ -241,6 +242,8 @@ class System:
     failover_s: float | None
     """How long the system takes to notice a failure and go on. The lengths of faults grow with it, though a
     single fault may be shorter. Default: 0.6."""
+    raft: Raft
+    """`crosswind.Raft()` has the messages between the nodes checked against Raft's rules. They also tell who leads."""
     has_replicas: bool
     """Set it to `False` if each piece of data is on one node only. Crosswind normally expects some operations to
     succeed while one node is down. With `False`, it only warns if none do."""

@@ -71,7 +71,7 @@ def test_the_import_name_has_every_package() -> None:
     assert links == {package: ROOT / package for package in PACKAGES}
 
 
-_BELOW_CLUSTERS = ("machine", "proxies", "netns", "disks", "process", "container", "logs")
+_BELOW_CLUSTERS = ("machine", "proxies", "netns", "disks", "process", "container", "logs", "wire")
 _ONE_RUN = ("planning", "clients", "injection", "judging", "adapters")
 # {package: {subpackage: the others that it may import}}. "" stands for the files at the package's top.
 LAYERS = {
@@ -83,7 +83,8 @@ LAYERS = {
         "files": ("machine", "confinement"),
         "netns": ("machine",),
         "disks": ("machine",),
-        "process": ("machine", "proxies", "netns", "disks"),
+        "wire": ("machine", "proxies"),
+        "process": ("machine", "proxies", "netns", "disks", "wire"),
         "container": ("machine", "netns"),
         "ssh": ("machine", "netns", "disks", "process", "logs"),
         "user": (*_BELOW_CLUSTERS, "ssh"),

@@ -31,9 +31,11 @@ from crosswind.system.orchestrator.client import Client, Service
 from crosswind.system.orchestrator.job_operations import JobOperations
 from crosswind.system.orchestrator.jobs.client import JobClient
 from crosswind.system.orchestrator.object_client import ObjectClient
+from crosswind.system.raft import Raft
 
 if TYPE_CHECKING:
     from crosswind._records import CutReports, NodeExit, ProcessReports
+    from crosswind.clusters.wire.recorder import RaftRecorder
 
 START_TIMEOUT_S = 40.0
 
@@ -49,6 +51,7 @@ class LocalCluster(Observed, Supervised):
     store:          whether to also start an object store (the service "minio"). Workers reach it through links
     jobs:           whether the clients of a run submit jobs, which needs `store`
     disks:          whether the control plane's logs are on disks that can lose power (disks/). Some faults need this
+    records_raft:   whether Raft's messages are recorded for `save_logs`. They are not if connections are encrypted
     env:            additional environment variables for every process. If TLS_DIR is set here or in this process,
                     connections are encrypted, and links cannot distinguish messages from other bytes
 
@@ -80,6 +83,7 @@ class LocalCluster(Observed, Supervised):
         jobs: bool = False,
         store: bool = False,
         disks: bool = False,
+        records_raft: bool = False,
         env: Mapping[str, str] | None = None,
     ) -> None:
         self.nodes = sites.control_plane(nodes)
@@ -111,6 +115,7 @@ class LocalCluster(Observed, Supervised):
         if self._tls is not None:
             # The links cannot recognise messages in encrypted traffic.
             self.capabilities -= {"cut-messages", "hold"}
+        self.raft_recorder = self._new_raft_recorder() if records_raft and self._tls is None else None
 
         # These are set at the start: the observer, the number of the cluster's address block, and its addresses.
         self._observer: Observer | None = None
@@ -155,6 +160,8 @@ class LocalCluster(Observed, Supervised):
         self._observer = None
         supervision = self._supervision
         self._supervision = None
+        if self.raft_recorder:
+            self.raft_recorder.stop()
         if observer is not None:
             await observer.close()
         if supervision is not None:
@@ -192,6 +199,8 @@ class LocalCluster(Observed, Supervised):
         finally:
             with contextlib.suppress(ClusterError):
                 await self._ask("resume", names=started_names)
+        if self.raft_recorder:
+            await self.raft_recorder.save(into)
         host.save_records(self._data_dir, into, self.exits)
 
     # Addresses and state.
@@ -270,6 +279,14 @@ class LocalCluster(Observed, Supervised):
 
     # Private methods.
 
+    def _new_raft_recorder(self) -> RaftRecorder:
+        from crosswind.clusters.wire.declaration import Declaration
+        from crosswind.clusters.wire.recorder import RaftRecorder
+        from crosswind.system.orchestrator.pb import raft_pb2
+
+        declaration = Declaration.of(Raft(raft_pb2), {node: {} for node in self.nodes}, LocalCluster)
+        return RaftRecorder(declaration, self._data_dir)
+
     async def _open(self) -> None:
         """Start the supervisor, have it lease addresses and open the links, and mount the nodes' disks, if any."""
         await self._supervise()
@@ -286,6 +303,8 @@ class LocalCluster(Observed, Supervised):
         self._http = addresses["http"]
         self._links = {(a, b): address for a, b, address in addresses["links"]}
         self._observer = Observer(self.cluster_id, self._grpc, self._http, self._tls)
+        if self.raft_recorder:
+            await self._record(self.raft_recorder)
         if self._disks:
             await self._disks.mount({name: self._directory(name) / "disk" for name in self.nodes})
 
@@ -294,6 +313,7 @@ class LocalCluster(Observed, Supervised):
 
         Return {"pid": its pid now, "was_pid": its pid before}. The two are equal if it was running already.
         """
+        started_ns = time.monotonic_ns()
         if name in self.workers:
             env = launch.worker_environment(name, self.cluster_id, self._seed, self._location(name))
             for service in self.services:
@@ -319,6 +339,8 @@ class LocalCluster(Observed, Supervised):
             report = await self._spawn(name, command, env)
         if report["pid"] != report["was_pid"]:
             self.starts[name] = self.starts.get(name, 0) + 1
+            if self.raft_recorder:
+                self.raft_recorder.transcript.note_start(name, started_ns)
         return report
 
     async def _spawn(self, name: str, argv: Sequence[str], variables: Mapping[str, str]) -> Facts:

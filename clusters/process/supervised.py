@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -17,6 +18,7 @@ from crosswind.clusters.proxies.links import CutKind
 
 if TYPE_CHECKING:
     from crosswind._records import ClockReports, CutReports, DelayReports, NodeExit, ProcessReports
+    from crosswind.clusters.wire.recorder import RaftRecorder
 
 
 class Supervised(HasDisks):
@@ -54,6 +56,11 @@ class Supervised(HasDisks):
         self._supervision = await Supervision.start(
             self._data_dir / "supervisor.log", self._note_exit, on_end=self._fail
         )
+
+    async def _record(self, recorder: RaftRecorder) -> None:
+        """Begin to record Raft's messages. The links must be open, and no node may have started."""
+        await self._ask("capture", nodes=recorder.nodes)
+        recorder.start(partial(self._ask, "take_capture", timeout_s=60.0))
 
     def _note_exit(self, facts: Facts) -> None:
         """Record an unexpected exit of a node, or fail the cluster if this host caused the exit."""

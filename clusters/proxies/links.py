@@ -170,6 +170,7 @@ class Flow:
     on_end(end): called after the sender's close or reset was forwarded, or could not be forwarded
     on_data:     called with the bytes that are read. It must call `take` with the bytes to send to the receiver
     on_fin:      called when the sender's FIN is read, before the link's delay
+    on_passed:   called with the number of all bytes that the receiver has got, unless earlier ones are held back
     counted:     whether the traffic counts as evidence of a fault's effect. False for Crosswind's own measurements
     client:      whether the sender is the side that opened the connection
     """
@@ -186,6 +187,8 @@ class Flow:
         self.counted = counted
         self.on_data: Callable[[bytes], None] = self.take
         self.on_fin: Callable[[], None] = lambda: None
+        self.on_passed: Callable[[int], None] | None = None
+        self._passed_bytes = 0
         self.link = link
         # The kind of cut that is holding this flow back, if any.
         self.hold: CutKind | None = None
@@ -459,6 +462,9 @@ class Flow:
             self.link.passed_bytes += sent_bytes
             self.link.has_carried = True
         self._queued_bytes -= sent_bytes
+        self._passed_bytes += sent_bytes
+        if self.on_passed and not self._held:
+            self.on_passed(self._passed_bytes)
         if sent_bytes == len(data):
             self._queue.popleft()
             self.link.count_messages(messages if self.counted else 0)

@@ -17,6 +17,7 @@ from typing import Any
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import BLOCKS, NETWORK, Address, Pair, listen, lock
+from crosswind.clusters.machine.capture import Capture
 from crosswind.clusters.machine.host import accept
 from crosswind.clusters.proxies.links import Link
 from crosswind.clusters.proxies.network import Network
@@ -132,6 +133,7 @@ class Doors(Routes):
         binds_all: Collection[str] = (),
     ) -> None:
         self._anonymous = anonymous
+        self._captures: dict[str, Capture] = {}
         external = dict(external or {})
         # Each node has two addresses in the block: it listens on the real one, and its proxy on the public one.
         real_hosts = _hosts(block, 0, ports)
@@ -170,6 +172,9 @@ class Doors(Routes):
         except OSError:
             self.close()
             raise
+
+    def capture_between(self, nodes: Sequence[str], capture: Capture) -> None:
+        self._captures = dict.fromkeys(nodes, capture)
 
     def bypasses(self) -> list[str]:
         if self._watching:
@@ -229,6 +234,9 @@ class Doors(Routes):
         source_host = None
         if (source, node) not in self._anonymous and real not in self._refusing_servers:
             source_host = self._public_hosts.get(source or CLIENT)
+        captured = None
+        if node in self._captures and (source is None or source in self._captures):
+            captured = self._captures[node].open(source or "", node, real[1])
         if source is None:
             source = self._peer_with_worst_faults(node)
         self.carry(
@@ -237,6 +245,7 @@ class Doors(Routes):
             node,
             real,
             source_host=source_host,
+            captured=captured,
             on_refused=lambda: self._refusing_servers.add(real),
         )
 

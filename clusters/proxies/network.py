@@ -6,12 +6,14 @@ import asyncio
 import socket
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any
 
 from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import Address, Lease, Pair
+from crosswind.clusters.machine.capture import Capture
 from crosswind.clusters.proxies.http2 import CLIENT_PREFACE, PING, SETTINGS, build
 from crosswind.clusters.proxies.links import CutKind, Link
 from crosswind.clusters.proxies.proxy import KEEPALIVE_LIMIT_S, Connection, Proxy
@@ -52,6 +54,12 @@ class Network:
                     self._links[pair] = Link(*pair, delays_s.get(pair, 0.0), rng)
         for (a, b), listener in lease.listeners.items():
             self._proxies[a, b] = Proxy(listener, destinations[b], self._links[a, b], self._links[b, a])
+
+    def capture_between(self, nodes: Sequence[str], capture: Capture) -> None:
+        """Copy the traffic of all later connections between these nodes."""
+        for (caller, server), proxy in self._proxies.items():
+            if caller in nodes and server in nodes:
+                proxy.capture = partial(capture.open, caller, server, 0)
 
     async def cut(self, pairs: Sequence[Pair], kind: CutKind) -> CutReports:
         """Cut links, and wait up to 2 s until they have held back traffic. Return the result that CanCut defines."""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from crosswind.clusters.machine.addresses import Address
+from crosswind.clusters.machine.capture import Captured
 from crosswind.clusters.machine.host import accept
 from crosswind.clusters.proxies.links import CutKind, End, Flow, Link
 from crosswind.clusters.proxies.refusals import Opening
@@ -53,6 +54,7 @@ class Connection:
         on_refused: Callable[[], None] = lambda: None,
         counted: bool = True,
         new_socket: Callable[[], socket.socket] = socket.socket,
+        captured: Captured | None = None,
     ) -> None:
         """Start forwarding a client's connection to its destination.
 
@@ -62,7 +64,9 @@ class Connection:
         on_refused:    called if the destination refuses that address
         counted:       whether the traffic counts as evidence of a fault's effect
         new_socket:    creates the outgoing socket; needed if the destination is in another network namespace
+        captured:      gets a copy of the traffic
         """
+        self._captured = captured
         self._new_socket = new_socket
         self.counted = counted
         self._source_host = source_host
@@ -121,6 +125,8 @@ class Connection:
             counted=self.counted,
         )
         flow.on_data = partial(self._sift, side, flow)
+        if self._captured:
+            flow.on_passed = partial(self._captured.note_passed, side == "reply")
         if side == "request":
             flow.on_fin = lambda: self.tap.note_fin() if self.tap else None
         return flow
@@ -150,6 +156,8 @@ class Connection:
             # Cork the socket, so that the FIN shares a segment with these bytes. Otherwise chance would decide whether
             # a quick caller sees the close before it sends its next request.
             self._client.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        if self._captured and data:
+            self._captured.see(flow is self._backward, data)
         flow.take(data)
         if fate in ("reset", "close"):
             flow.end(End(fate))
@@ -377,6 +385,8 @@ class Connection:
         if self._closed:
             return
         self._closed = True
+        if self._captured:
+            self._captured.close()
         if self.tap:
             self.tap.end()
         self._cancel_timers()
@@ -396,6 +406,7 @@ class Proxy:
 
     def __init__(self, listener: socket.socket, destination: Address, there: Link, back: Link) -> None:
         self.connections: dict[Connection, None] = {}
+        self.capture: Callable[[], Captured | None] = lambda: None
         self._listener = listener
         self._destination = destination
         self._there = there
@@ -408,7 +419,9 @@ class Proxy:
         if client is None:
             return
         prepare(client)
-        connection = Connection(client, self._destination, self._there, self._back, self._forget)
+        connection = Connection(
+            client, self._destination, self._there, self._back, self._forget, captured=self.capture()
+        )
         self.connections[connection] = None
 
     def _forget(self, connection: Connection) -> None:

@@ -39,6 +39,8 @@ from crosswind.system.program_client.process import ProgramError
 
 if TYPE_CHECKING:
     from crosswind._records import LastMembers, NodeExit, RoleStatus
+    from crosswind.clusters.wire.declaration import Declaration
+    from crosswind.clusters.wire.recorder import RaftRecorder
 
 START_TIMEOUT_S = 60.0
 # If a database has rejected the same SQL as wrong for this long, the start fails without further retries.
@@ -73,6 +75,8 @@ class Described(ABC):
     has_client_links = False
     # Whether the cluster's clients themselves keep a run's data apart from older data.
     isolates_data = False
+    # Whether the cluster can see the traffic between its nodes, which a class with `raft` needs.
+    reads_traffic = False
     _data_dir: Path
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str]) -> None:
@@ -87,6 +91,7 @@ class Described(ABC):
             name: LogSettings.of(self.description, role) for name, role in self.roles.items()
         }
         self.nodes = tuple(self.roles)
+        self._raft = self.raft_of(self.description, self.layout)
         self.capabilities = self.offers(self.description)
         self.starts: dict[str, int] = {}
         self.exits: list[NodeExit] = []
@@ -138,6 +143,28 @@ class Described(ABC):
         """
         has_names = Description.of(system).way in ("start", "nodes")
         return Layout.of_nodes(system, nodes) if has_names else Layout.of_roles(system)
+
+    @classmethod
+    def raft_of(cls, description: Description, layout: Layout) -> Declaration | None:
+        """Return the class's `raft`, checked; None if it has none. Raises ClusterError."""
+        if description.raft is None:
+            return None
+        if not cls.reads_traffic:
+            raise ClusterError(
+                f"Raft's messages cannot be read on the cluster `{cls.name}`, only between local processes and in"
+                " runs of a Compose file; set `raft = None` here"
+            )
+        from crosswind.clusters.wire.declaration import Declaration
+
+        return Declaration.of(description.raft, layout.ports, description.owner("raft") or description.kind)
+
+    @cached_property
+    def raft_recorder(self) -> RaftRecorder | None:
+        if self._raft is None:
+            return None
+        from crosswind.clusters.wire.recorder import RaftRecorder
+
+        return RaftRecorder(self._raft, self._data_dir)
 
     @abstractmethod
     async def start(self) -> None: ...
@@ -234,7 +261,8 @@ class Described(ABC):
         return isinstance(error, expected) and not isinstance(error, MISTAKES)
 
     def can_lead(self, name: str) -> bool:
-        return self._descriptions[name].leads is not None
+        speaks_raft = self._raft is not None and name in self._raft.ports
+        return speaks_raft or self._descriptions[name].leads is not None
 
     async def recover(self, down: Callable[[], Collection[str]]) -> None:
         """Call the system's `recover`, if it has one, until it succeeds.
@@ -256,6 +284,8 @@ class Described(ABC):
 
     async def _end_user_code(self, *, has_run: bool = True) -> None:
         """Call the system's `close` method, if it exists and the system has run. No user code is called after this."""
+        if self.raft_recorder:
+            self.raft_recorder.stop()
         await self.logs.stop()
         if has_run:
             for part in (self.description, *self.description.parts.values()):
@@ -279,11 +309,14 @@ class Described(ABC):
         is_prepared = self.description.prepare is None
         prepare_without_leader_at_s = time.monotonic() + self.leader_deadline_s
         prepare_error = ""
+        expects_messages_at_s = prepare_without_leader_at_s + 2 * self.leader_deadline_s
 
         async def has_a_leader() -> bool:
             """Return whether a node leads. If none does for a while, call `prepare`, which may form the cluster."""
             nonlocal is_prepared, prepare_error
-            if await self.leader():
+            leader = await self.leader()
+            await self._check_raft(expects_messages=time.monotonic() >= expects_messages_at_s)
+            if leader:
                 return True
             if not is_prepared and time.monotonic() >= prepare_without_leader_at_s:
                 try:
@@ -297,12 +330,12 @@ class Described(ABC):
             await self.statuses()  # This updates `_terms`, which has an entry for each leader.
             return len(self._terms) <= 1
 
+        def why_no_leader() -> str:
+            messages = f"; {self.raft_recorder.summary()}" if self.raft_recorder else ""
+            return f"no node leads{prepare_error or self._last_leads_error}{messages}"
+
         if self.has_leader:
-            await self._wait_until(
-                has_a_leader,
-                lambda: f"no node leads{prepare_error or self._last_leads_error}",
-                what="a leader",
-            )
+            await self._wait_until(has_a_leader, why_no_leader, what="a leader")
         if not is_prepared:
             await self._wait_until(
                 self._prepare, lambda: "`prepare` does not succeed", what="`prepare` to succeed"
@@ -313,10 +346,16 @@ class Described(ABC):
             has_settled: bool = await until(has_one_leader, SETTLES_WITHIN_S, POLL_S, what="a single leader")
             self._sharded = not has_settled
         self._first_leaders = set(self._terms)
+        await self._check_raft(expects_messages=False)
 
         # From now on, record which nodes the clients connect to.
         self._routes = ClientRoutes(self._client_nodes())
         self._routes.watch()
+
+    async def _check_raft(self, *, expects_messages: bool) -> None:
+        if self.raft_recorder:
+            await self.raft_recorder.catch_up()
+            self.raft_recorder.check(expects_messages=expects_messages)
 
     def _client_nodes(self) -> Mapping[str, Node]:
         """Return the nodes with the addresses that clients dial."""
@@ -430,16 +469,20 @@ class Described(ABC):
 
     async def _ask_if_leader(self, name: str) -> bool | None:
         """Return whether a node is a leader, or None if the node does not answer."""
-        # A node without a `leads` method is never a leader. It only has to accept connections.
-        probe = self._descriptions[name].leads or accepts
+        # A node without a `leads` method only has to accept connections. It leads only if Raft's messages say so.
+        leads = self._descriptions[name].leads
         try:
             async with asyncio.timeout(self._ask_timeout_s):
-                return bool(await self._calls.call(probe, self._direct_nodes[name])) and self.can_lead(name)
+                answer = await self._calls.call(leads or accepts, self._direct_nodes[name])
         except MISTAKES:
             raise
         except Exception as error:
             self._last_leads_error = f"; {name}: {describe(error)}"
             return None
+        if leads:
+            return bool(answer)
+        silence_s = self.leader_deadline_s / 2
+        return self.raft_recorder is not None and self.raft_recorder.transcript.leader(silence_s) == name
 
     async def leader(self) -> str | None:
         """Return the current leader. If several nodes claim to lead, return the one that became leader last.

@@ -44,8 +44,8 @@ class Options:
             failover_s = max((seconds for seconds in of_roles if seconds is not None), default=None)
         if failover_s is None and description.has_leaders:
             raise ClusterError(
-                "failover_s is None; a system with `leads` needs the seconds from a leader's failure to the next"
-                " leader, such as failover_s = 2.0"
+                f"failover_s is None; a system with `{'raft' if description.raft else 'leads'}` needs the seconds from"
+                " a leader's failure to the next leader, such as failover_s = 2.0"
             )
 
         delivery = description.delivery

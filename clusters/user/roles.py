@@ -281,10 +281,13 @@ class Roles(Described, Supervised):
         log_sizes = self._outputs[name].sizes()
         self._earlier_log_sizes[name] = log_sizes
         self._down.discard(name)
+        started_ns = time.monotonic_ns()
         result = await self._spawn(name, command, env)
         is_new_process = result["pid"] != result["was_pid"]
         if is_new_process:
             self.starts[name] = self.starts.get(name, 0) + 1
+            if self.raft_recorder:
+                self.raft_recorder.transcript.note_start(name, started_ns)
             self._outputs[name].begin(log_sizes)
             for nodes in (self._direct_nodes, self._peer_nodes):
                 nodes[name] = replace(nodes[name], pid=result["pid"])

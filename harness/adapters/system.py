@@ -183,9 +183,9 @@ class UserSystem(System[Described]):
         """Return the layout of the system's nodes. `nodes` is their number, unless the class lists its own nodes."""
         if nodes not in self._layouts:
             with self._as_plan_error():
-                self._layouts[nodes] = self.backend.layout_of(
-                    self.description, _node_names(self.description, nodes)
-                )
+                layout = self.backend.layout_of(self.description, _node_names(self.description, nodes))
+                self.backend.raft_of(self.description, layout)  # This checks the class's `raft`.
+            self._layouts[nodes] = layout
         return self._layouts[nodes]
 
     def sql_variations(self, plan: Plan) -> tuple[str, ...]:

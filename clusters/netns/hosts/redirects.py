@@ -33,16 +33,20 @@ def stand_in(caller: str) -> str:
     return f"127.{caller.partition('.')[2]}"
 
 
-def redirect(ports: Mapping[int, int], callers: Collection[str]) -> None:
+def redirect(ports: Mapping[int, int], callers: Collection[str], spared: Collection[str] = ()) -> None:
     """Add the redirect rules to this thread's network namespace. Raises OSError.
 
     ports:   {server port or EVERY_PORT: relay port}. Connections are refused while the server is not listening
     callers: the IP addresses of the callers. The relay connects from a substitute address (`stand_in`). The rules
         translate that address back, so that the server sees the caller's address
+    spared:  the IP addresses whose connections go straight to the server
     """
     changes = rules.change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, 0, name=TABLE)
     for chain, (hook_number, priority) in CHAINS.items():
         changes += _chain(chain, hook_number, priority)
+    for address in spared:
+        from_address = rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(address))
+        changes += _append_for_ipv4_tcp("ports", *from_address, *verdict(rules.NF_ACCEPT))
     for port, relay_port in ports.items():
         to_port = _to_port(port)
         is_listening = genex("socket", {"key": 0, "dreg": 1})  # This matches only if the packet has a socket.

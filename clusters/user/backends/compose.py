@@ -11,6 +11,7 @@ import os
 import shutil
 import socket
 import subprocess
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -20,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from crosswind._polling import until
 from crosswind._stored_texts import NOT_READY
-from crosswind.clusters.container import compose_command, compose_copy
+from crosswind.clusters.container import compose_command, compose_copy, sniffing
 from crosswind.clusters.container.addresses import addresses_of, end_of, machine_of
 from crosswind.clusters.container.compose_copy import Member
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S, Containers
@@ -32,10 +33,11 @@ from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import OUTPUT, Source, find, fixed_part, log_of
 from crosswind.clusters.machine import host
+from crosswind.clusters.machine.pipe import Pipe
 from crosswind.clusters.machine.slots import Slot
 from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.netns.ends import CLIENTS
-from crosswind.clusters.netns.network import BETWEEN_NODES, HasNetwork
+from crosswind.clusters.netns.network import ANSWERS_WITHIN_S, BETWEEN_NODES, HasNetwork
 from crosswind.clusters.user.base import POLL_S, Described
 from crosswind.clusters.user.layout import Layout
 from crosswind.system.description import Description
@@ -68,6 +70,7 @@ class _Project:
     followers: dict[str, list[str]] = field(default_factory=dict)
     failures: asyncio.Queue[ClusterError] = field(default_factory=asyncio.Queue)
     supervision: Supervision | None = None
+    sniffer: Pipe | None = None
 
 
 class ComposeCluster(HasNetwork, Described, HasDisks):
@@ -79,6 +82,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     name = "compose"
     in_containers = True
+    reads_traffic = True
     capabilities = BETWEEN_NODES | {"reset", "lose-reply", "pause", "kill", "power", "disk", "disk-files"}
 
     def __init__(
@@ -173,17 +177,27 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             disks = {node: self._data_dir / node / "disk" for node in self.nodes}
             await self._disks.mount(disks)
             compose_copy.put_on_disks(copy, project.members, disks)
+        if self.raft_recorder:
+            copy["services"][sniffing.SERVICE] = sniffing.service(copy["services"][compose_copy.SIDE])
 
         file = self._data_dir / "compose.json"
         file.write_text(json.dumps(copy, indent=2))
-        options = ["--env-file", os.devnull, "-p", project.slot.project, "up", "--detach", "--build"]
+        options = ["--env-file", os.devnull, "-p", project.slot.project, "up"]
         # The copy reads no `.env`, but Compose takes the values of secrets from variables only now.
         variables = await asyncio.to_thread(compose_copy.secret_variables, self.description, user_file)
+        if self.raft_recorder:  # The capture must begin before the first election.
+            await compose_command.run([file], [*options, "--no-start", "--build"], variables, UP_WITHIN_S)
+            project.sniffer = await sniffing.start(project.engine, project.slot.project)
+        options += ["--detach", "--no-recreate" if project.sniffer else "--build"]
         await compose_command.run([file], options, variables, UP_WITHIN_S)
 
         python = exec_command(f"{project.slot.project}-{compose_copy.SIDE}-1")
         self._network = await start_shaper(python, self._seed, project.failures.put_nowait)
         await self._locate_nodes(project)
+        if self.raft_recorder and project.sniffer:
+            for node in self.nodes:
+                self.raft_recorder.transcript.note_start(node, 0)
+            self.raft_recorder.start(partial(project.sniffer.ask, "take_capture", timeout_s=ANSWERS_WITHIN_S))
 
     async def stop(self) -> None:
         """Remove every container, network and volume of this run. Idempotent."""
@@ -197,6 +211,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             self._network = None
             if network is not None:
                 await network.close()
+            if project.sniffer is not None:
+                await project.sniffer.close(STOPPED_WITHIN_S)
             await asyncio.to_thread(project.engine.remove_project, project.slot.project)
         finally:
             if self._disks:
@@ -228,6 +244,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                 (into / node / "stdout.log").write_bytes(stdout)
                 (into / node / "stderr.log").write_bytes(stderr)
             await self.logs.save(into)
+        if self.raft_recorder:
+            await self.raft_recorder.save(into)
         host.save_records(self._data_dir, into, self.exits)
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
@@ -291,10 +309,22 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         """Start each given node unless it is already running, and wait until all of them are ready."""
         project = self._running("start_nodes")
         await self.logs.read(nodes, ended=True)  # a start may overwrite them
-        results = await project.containers.start(nodes)
+        results = await self._start_containers(project, nodes)
         await self._restart_followers(project, results)
         await asyncio.gather(*(self._until_ready(project, node) for node in nodes))
         return results
+
+    async def _start_containers(self, project: _Project, nodes: Sequence[str]) -> ProcessReports:
+        if self.raft_recorder is None:
+            return await project.containers.start(nodes)
+        # A node may get the address that another had. So its traffic is read only once it has been located.
+        async with self.raft_recorder.paused():
+            started_ns = time.monotonic_ns()
+            results = await project.containers.start(nodes)
+            for node, result in results.items():
+                if not result["was_pid"]:
+                    self.raft_recorder.transcript.note_start(node, started_ns)
+            return results
 
     async def _runs(self, node: str) -> bool:
         project = self._running("start_nodes")
@@ -303,7 +333,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
     async def _start_node(self, name: str) -> Facts:
         await self.logs.read([name], ended=True)
         project = self._running("start_nodes")
-        results = await project.containers.start([name])
+        results = await self._start_containers(project, [name])
 
         async def has_ended() -> bool:
             return not await self._runs(name)
@@ -385,6 +415,9 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                     role=self.roles[node],
                     shell=self._shell(node),
                 )
+            if self.raft_recorder:
+                for name, end in ends.items():
+                    self.raft_recorder.transcript.names.update(dict.fromkeys(end.addresses, name))
             assert self._network is not None
             await self._network.move(ends, others=addresses_of(containers.values()))
 

@@ -63,14 +63,9 @@ class HostsCluster(HasNetwork, SystemCluster):
         # A scripted test also gets relays. Through their addresses, it can reach the nodes without meeting any fault.
         if self._is_scripted:
             self._network.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
-            ends = {name: asdict(end) for name, end in self._switch.ends.items()}
-            self._fault_free_addresses = await self._ask(
-                "open_relays",
-                tapped=bool(self.traps),
-                ends=ends,
-                ports=dict(self.layout.ports),
-                seed=self._seed,
-            )
+            self._fault_free_addresses = await self._open_relays()
+        elif self.raft_recorder:
+            await self._open_relays()
 
         # Watch for Unix sockets between nodes, which no fault reaches, unless the user has declared them harmless.
         harmless = self.description.harmless
@@ -86,6 +81,12 @@ class HostsCluster(HasNetwork, SystemCluster):
             for name, ports in self.layout.ports.items()
         }
         return {"real": addresses, "public": addresses}
+
+    async def _open_relays(self) -> Facts:
+        ends = {name: asdict(end) for name, end in self._switch.ends.items()}
+        return await self._ask(
+            "open_relays", tapped=bool(self.traps), ends=ends, ports=dict(self.layout.ports), seed=self._seed
+        )
 
     async def stop(self) -> None:
         if self._watching:

@@ -49,6 +49,7 @@ class SystemCluster(Members, Versions, HasPoints):
 
     name = "local"
     delay_s = DELAY_S
+    reads_traffic = True
     capabilities = Members.capabilities | {"split", "reset", "lose-reply", "close", "delay-request", "points"}
 
     def __init__(
@@ -142,6 +143,8 @@ class SystemCluster(Members, Versions, HasPoints):
                 with contextlib.suppress(FileNotFoundError):
                     await asyncio.to_thread(shutil.copyfile, self._data_dir / name / log, into / name / log)
         await self.logs.save(into)
+        if self.raft_recorder:
+            await self.raft_recorder.save(into)
         host.save_records(self._data_dir, into, self.exits)
 
     async def _connect(self) -> Facts:
@@ -197,6 +200,8 @@ class SystemCluster(Members, Versions, HasPoints):
         await self._supervise()
         addresses = await self._connect()
         await self._use_parsers()
+        if self.raft_recorder:
+            await self._record(self.raft_recorder)
 
         for name in self.nodes:
             # A node binds its real addresses. Others dial its public ones, which lead through the links.

@@ -76,6 +76,7 @@ class SshCluster(HasNetwork, SystemCluster):
     """
 
     name = "ssh"
+    reads_traffic = False
     capabilities = HostsCluster.capabilities
     bind_hint = "; does another program on its machine use that port?"
 

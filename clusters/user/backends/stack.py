@@ -58,6 +58,7 @@ class StackCluster(SystemCluster):
     """
 
     name = "stack"
+    reads_traffic = False
     capabilities = frozenset(
         {"cut", "hold", "delay", "pause", "kill", "reset", "lose-reply", "close", "delay-request"}
     )

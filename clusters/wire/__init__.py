@@ -1,0 +1,9 @@
+"""Reads Raft's messages from the traffic between nodes. Each stage knows only the record before it.
+
+machine/capture.py  copies the bytes, in the proxies or in netns/sniffer.py
+decoders/           turn bytes into calls with named fields. They know nothing of Raft's rules
+mapping.py          finds the paper's fields among these, by the names in vocabulary.py
+conversation.py     pairs the requests and replies of one connection
+transcript.py       writes the lines of crosswind/_raft_messages.py, and knows who leads
+recorder.py         drives all this beside a running cluster, with the settings of declaration.py
+"""

@@ -1,0 +1,148 @@
+"""Turns the calls of one connection into Raft's messages, and pairs each reply with its request."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections import defaultdict, deque
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from crosswind._raft_messages import AppendEntries, AppendEntriesReply, Body, InstallSnapshot, Request
+from crosswind.clusters.wire.bodies import Bodies
+from crosswind.clusters.wire.decoders.call import Call, Unreadable
+from crosswind.clusters.wire.mapping import FieldMapping, Unclear
+
+
+class Read(NamedTuple):
+    """A message of Raft.
+
+    number:    is the same for a request and its reply; None if a reply's request is not known
+    signature: what the sender of a request calls itself, if it does
+    """
+
+    kind: str
+    body: Body
+    number: int | None
+    signature: str | None = None
+
+
+class _Stream:
+    """The requests on a stream that wait for a reply. None stands for a request that is not Raft's."""
+
+    def __init__(self, in_order: bool) -> None:
+        self._in_order = in_order
+        self._requests: deque[Read | None] = deque()
+        # Once two requests wait, nothing tells which of them a reply answers. They are then only counted.
+        self._unordered_count = 0
+
+    def add(self, request: Read | None) -> None:
+        self._requests.append(request)
+        if not self._in_order and len(self._requests) + self._unordered_count > 1:
+            self._unordered_count += len(self._requests)
+            self._requests.clear()
+
+    def answer(self) -> Read | None:
+        """Note a reply, and return its request if that is known."""
+        self._unordered_count = max(0, self._unordered_count - 1)
+        return self._requests.popleft() if self._requests else None
+
+
+class Conversation:
+    """The messages of one connection. `in_order` is that of `crosswind.Raft`."""
+
+    def __init__(self, mapping: FieldMapping, bodies: Bodies, *, in_order: bool) -> None:
+        self._mapping = mapping
+        self._bodies = bodies
+        self._in_order = in_order
+        self._streams: dict[int, _Stream] = defaultdict(lambda: _Stream(in_order))
+        self._single_calls: dict[int, Read] = {}
+        self._request_count = 0
+
+    def read(self, is_reply: bool, call: Call) -> Read | None:
+        """Return the message in a call; None if it has none of Raft. Raises Unreadable for this call only."""
+        if self._mapping.ignores(call.name):
+            return None
+        if not is_reply:
+            return self._read_request(call)
+        if call.is_stream:
+            return self._read_from_stream(call)
+        request = self._single_calls.pop(call.channel, None)
+        reply = self._read_reply(call, request) if request else None
+        return _paired(reply, request) if reply and request else None
+
+    def _read_request(self, call: Call) -> Read | None:
+        if call.problem:
+            remedy = f"if it is not Raft's, write Raft(…, calls={{{json.dumps(call.name[:100])}: None}})"
+            raise Unreadable(f"{call.problem}; {remedy}")
+        request = None
+        try:
+            message = self._map(call)
+            if message is None or not isinstance(message.body, Request):
+                return message  # Some systems send a reply as a call of its own.
+            if isinstance(message.body, InstallSnapshot) and not message.body.term:
+                return None  # This only continues the data of a snapshot.
+            request = message
+            return request
+        finally:
+            # A stream also counts a request that could not be read, or else later replies would be paired wrongly.
+            if call.is_stream:
+                self._streams[call.channel].add(request)
+            elif request:
+                self._single_calls[call.channel] = request
+
+    def _read_reply(self, call: Call, request: Read) -> Read | None:
+        if request.kind == "Heartbeat":  # Its reply says nothing about the log.
+            return None
+        if call.is_error:
+            # A refusal may come with an error's status. Any other error is no reply of Raft.
+            with contextlib.suppress(Unclear):
+                reply = self._map(call, f"{request.kind}Reply") if call.fields else None
+                return reply if reply and reply.body.term else None
+            return None
+        if call.problem:
+            raise Unreadable(call.problem)
+        if not call.fields and request.kind != "InstallSnapshot":
+            return None
+        return self._map(call, f"{request.kind}Reply")
+
+    def _read_from_stream(self, call: Call) -> Read | None:
+        request = self._streams[call.channel].answer()
+        reply = self._read_reply(call, request) if request else self._map(call)
+        if reply is None:
+            return None
+        if isinstance(reply.body, AppendEntriesReply):
+            # A follower that names the index may also merge its replies, or send further ones.
+            if reply.body.match_index is not None and not self._in_order:
+                return reply
+            if request is None and reply.body.success:
+                raise Unclear(
+                    "a reply on a stream does not say which entries it acknowledges; write Raft(…, in_order=True)"
+                    " if each request gets one reply in order, or name its match_index in Raft(…, fields=…)"
+                )
+        return _paired(reply, request) if request else reply
+
+    def _map(self, call: Call, kind: str | None = None) -> Read | None:
+        mapped = self._mapping.read(call.name, call.fields, has_schema=call.has_schema, kind=kind)
+        if mapped is None:
+            return None
+        kind, values = mapped
+        body = self._bodies.build(kind, values, has_schema=call.has_schema)
+        if not isinstance(body, Request):
+            return Read(kind, body, None)
+        self._request_count += 1
+        return Read(kind, body, self._request_count, str(values["sender"]) if "sender" in values else None)
+
+
+def _paired(reply: Read, request: Read) -> Read:
+    """Return the reply with the number of its request."""
+    body = reply.body
+    if isinstance(body, AppendEntriesReply) and isinstance(request.body, AppendEntries):
+        # The request tells what is acknowledged, unless the follower has taken only a part. Any other match_index
+        # is left out, because some systems never set it, or set it to the end of their log.
+        previous = request.body.prev_log_index
+        taken_count = body.match_index - previous if body.match_index else None
+        if body.match_index is not None and taken_count not in range(len(request.body.entries)):
+            body = replace(body, match_index=None)
+    return Read(reply.kind, body, request.number)

@@ -1,0 +1,44 @@
+"""What all decoders share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+MAX_MESSAGE_BYTES = 2**27
+
+
+class Unreadable(Exception):
+    """Raised with the reason why traffic cannot be read."""
+
+
+@dataclass(slots=True)
+class Call:
+    """A request or a reply.
+
+    name:       the method or the path; "" if the format has none
+    channel:    a reply has the channel of its request
+    is_stream:  whether the channel may carry many requests and many replies
+    has_schema: whether `fields` also has the fields that the sender left out
+    is_error:   whether the reply reports that the call failed
+    problem:    why this one message has no fields, although the connection can be read further
+    """
+
+    name: str
+    channel: int
+    fields: Mapping[str, Any] = field(default_factory=dict)
+    is_stream: bool = False
+    has_schema: bool = True
+    is_error: bool = False
+    problem: str = ""
+
+
+class Decoder(Protocol):
+    def feed(self, is_reply: bool, data: bytes) -> Iterator[Call]:
+        """Yield the messages that end in the next bytes of one direction. After Unreadable, feed no more."""
+
+
+def check_size(size_bytes: int) -> None:
+    if size_bytes > MAX_MESSAGE_BYTES:
+        raise Unreadable(f"a message is longer than {MAX_MESSAGE_BYTES >> 20} MiB")

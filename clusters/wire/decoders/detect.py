@@ -1,0 +1,60 @@
+"""Chooses a connection's decoder by the caller's first bytes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from crosswind.clusters.wire.decoders.call import Call, Decoder, Unreadable, check_size
+from crosswind.clusters.wire.decoders.gob import NetRpc
+from crosswind.clusters.wire.decoders.grpc import Grpc
+from crosswind.clusters.wire.decoders.hashicorp import Hashicorp
+from crosswind.clusters.wire.decoders.http import JsonOverHttp
+
+if TYPE_CHECKING:
+    from crosswind.clusters.wire.decoders.protos import Methods
+
+# Enough to tell the formats apart, and less than any call of Raft.
+_FIRST_BYTES = 14
+
+
+class AnyFormat:
+    """A decoder for all formats that Crosswind knows."""
+
+    def __init__(self, methods: Methods) -> None:
+        self._methods = methods
+        self._decoder: Decoder | None = None
+        self._early = (bytearray(), bytearray())
+
+    def feed(self, is_reply: bool, data: bytes) -> Iterator[Call]:
+        if self._decoder:
+            yield from self._decoder.feed(is_reply, data)
+            return
+        self._early[is_reply].extend(data)
+        request, greeting = self._early
+        check_size(len(greeting))
+        if len(request) < _FIRST_BYTES:
+            return
+        self._decoder = self._choose(bytes(request[:_FIRST_BYTES]))
+        if greeting and list(self._decoder.feed(True, bytes(greeting))):
+            raise Unreadable("a reply came before any request")
+        yield from self._decoder.feed(False, bytes(request))
+
+    def _choose(self, first: bytes) -> Decoder:
+        if first.startswith(b"PRI * HTTP/2"):
+            return Grpc(self._methods)
+        if first.startswith(b"CONNECT "):
+            return NetRpc(over_http=True)
+        if b"\x03\x01\x01\x07Req" in first:  # This begins the definition of the type `Request`.
+            return NetRpc(over_http=False)
+        if re.match(rb"[A-Z]{3,7} (/|http)", first):
+            return JsonOverHttp()
+        if re.match(rb"[\x00-\x04][\x81-\x8f][\xa1-\xbf][A-Z]", first):  # a call's number, a map, and a key
+            return Hashicorp()
+        if first.startswith(b"\x16\x03"):
+            raise Unreadable("the connection is encrypted with TLS; turn TLS off between the nodes")
+        raise Unreadable(
+            "the format is none of gRPC, JSON over HTTP, net/rpc and hashicorp/raft; read it with Raft(decode=…),"
+            " or name Raft's port with Raft(port=…)"
+        )

@@ -1,0 +1,119 @@
+"""Records Raft's messages beside a running cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+from crosswind._raft_messages import MESSAGES_FILE, Line, encode_line
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.wire.declaration import Declaration
+from crosswind.clusters.wire.transcript import Transcript
+
+_FILE = Path(MESSAGES_FILE).name
+# A shorter interval costs more requests. A longer one delays the clients for longer while a batch is decoded.
+_INTERVAL_S = 0.05
+# The rules hold a whole recording in memory, so that of a long run ends at this size.
+MAX_STORED_BYTES = 2**28
+
+
+class RaftRecorder:
+    """Takes the captured traffic regularly, and keeps its messages in a file in `folder`."""
+
+    def __init__(self, declaration: Declaration, folder: Path) -> None:
+        self.nodes = list(declaration.ports)
+        self._lines: list[Line] = []
+        self.transcript = Transcript(declaration, self._lines.append)
+        self._path = folder / _FILE
+        self._is_full = False
+        self._take: Callable[[], Awaitable[Any]] | None = None
+        self._following: asyncio.Task[None] | None = None
+        self._reading = asyncio.Lock()
+
+    def start(self, take: Callable[[], Awaitable[Any]]) -> None:
+        """Begin to record. `take` returns the next batch of a capture."""
+        self._path.write_bytes(b"")
+        self._take = take
+        self._following = asyncio.create_task(self._follow())
+
+    def stop(self) -> None:
+        self._take = None
+        if self._following:
+            self._following.cancel()
+
+    async def catch_up(self) -> None:
+        """Read all traffic up to now."""
+        # A batch that was asked for must be read, even if the caller is cancelled.
+        await asyncio.shield(self._catch_up())
+
+    def check(self, *, expects_messages: bool) -> None:
+        """Raise ClusterError if the mapping is unclear, or if messages are overdue and traffic was unreadable."""
+        transcript = self.transcript
+        if transcript.refusal:
+            raise ClusterError(f"Raft: {transcript.refusal}")
+        if expects_messages and transcript.gaps and not transcript.message_count:
+            raise ClusterError(f"Raft: {self.summary()}")
+
+    def summary(self) -> str:
+        """Say what has been read, for a user who waits for a leader."""
+        transcript = self.transcript
+        reasons = [gap.reason for gap in transcript.gaps.values()]
+        count = f"{transcript.message_count or 'no'} messages of Raft were read between the nodes"
+        return "; ".join([count, *reasons[:1], *transcript.mapping.describe()])
+
+    @contextlib.asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        """Read all traffic up to now, and no more until the block ends."""
+        await self.catch_up()
+        async with self._reading:
+            yield
+
+    async def save(self, into: Path) -> None:
+        """Write the recording so far into the folder of the nodes' logs."""
+        if self._following is None:
+            return
+        if self._following.done() and not self._following.cancelled():
+            self._following.result()  # This raises an error of our own.
+        async with self.paused():
+            into.mkdir(parents=True, exist_ok=True)
+            await asyncio.to_thread(shutil.copyfile, self._path, into / _FILE)
+            if not self._is_full:
+                _append(into / _FILE, [*self._lines, *self.transcript.last_lines()])
+
+    async def _follow(self) -> None:
+        while self._take:
+            await asyncio.sleep(_INTERVAL_S)
+            await self.catch_up()
+
+    async def _catch_up(self) -> None:
+        now_ns = time.monotonic_ns()
+        async with self._reading:
+            while self._take and self.transcript.until_ns < now_ns:
+                try:
+                    self.transcript.feed(await self._take())
+                    self._store()
+                except Exception as error:
+                    # Bytes are missing now, so no later ones can be decoded.
+                    self._take = None
+                    self.transcript.note_gap(self.transcript.until_ns, f"the recording ended early: {error}")
+                    if not isinstance(error, ClusterError | OSError):
+                        raise
+
+    def _store(self) -> None:
+        if self._lines and not self._is_full and _append(self._path, self._lines) > MAX_STORED_BYTES:
+            note = f"only the first {self.transcript.message_count:,} messages were recorded"
+            _append(self._path, list(self.transcript.last_lines(note)))
+            self._is_full = True
+        self._lines.clear()
+
+
+def _append(path: Path, lines: list[Line]) -> int:
+    """Append lines to a file, and return its size."""
+    with path.open("ab") as file:
+        file.write(b"".join(map(encode_line, lines)))
+        return file.tell()

@@ -1,0 +1,87 @@
+"""The paper's calls and fields, and what implementations usually call them.
+
+These names only propose a mapping. The run prints it, and the user can correct it.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+
+def plain(name: str) -> str:
+    """Return a name without what differs by style, so that `PrevLogIdx` equals `prev_log_index`."""
+    return re.sub(r"[^a-z0-9]", "", name.lower()).replace("idx", "index").replace("previous", "prev")
+
+
+class Field(NamedTuple):
+    """A field of the paper. `aliases` is a pattern for its plain names."""
+
+    type: type
+    aliases: str
+    is_required: bool = True
+
+
+TERM = Field(int, "(current|cur|curr|leader|candidate|reply|voter|follower)?term")
+_REPLY_TERM = TERM._replace(is_required=False)
+_SUCCESS = Field(bool, "(is)?(success|successful|succeeded|succ|ok|accept|accepted)")
+_PRE_VOTE = Field(bool, "(is)?prevote", False)
+_REQUEST = {
+    "term": TERM,
+    "sender": Field(object, "(leader|candidate|sender|from|node)(id|name|addr|address)?|id|addr", False),
+    "group": Field(object, "(raft)?(group|shard|region|partition)(id)?", False),
+}
+_VOTE = _REQUEST | {
+    "last_log_index": Field(int, "last(log|entry)?index"),
+    "last_log_term": Field(int, "last(log|entry)?term"),
+    "is_pre_vote": _PRE_VOTE,
+}
+_VOTE_REPLY = {
+    "term": _REPLY_TERM,
+    "vote_granted": Field(bool, f"(is)?(pre)?(vote)?grant(ed)?|voted?|{_SUCCESS.aliases}"),
+    "is_pre_vote": _PRE_VOTE,
+}
+
+# {a kind of message: {the paper's name: the field}}
+FIELDS: dict[str, dict[str, Field]] = {
+    "RequestVote": _VOTE,
+    "RequestVoteReply": _VOTE_REPLY,
+    "PreVote": _VOTE,
+    "PreVoteReply": _VOTE_REPLY,
+    "AppendEntries": _REQUEST
+    | {
+        "prev_log_index": Field(int, "prev?(log)?(index|entry)"),
+        "prev_log_term": Field(int, "prev?(log)?term"),
+        "leader_commit": Field(int, "(leader)?commit(ted)?(index)?"),
+        "entries": Field(list, "(log)?(entries|entrys|entry)|logs?"),
+    },
+    "AppendEntriesReply": {
+        "term": _REPLY_TERM,
+        "success": _SUCCESS,
+        "match_index": Field(int, "match(ed)?index", False),
+    },
+    # A call of its own that only says who leads.
+    "Heartbeat": _REQUEST,
+    "InstallSnapshot": _REQUEST
+    | {
+        "last_included_index": Field(int, "last(included?|log|snapshot)?index|snapshotindex"),
+        "last_included_term": Field(int, "last(included?|log|snapshot)?term|snapshotterm"),
+    },
+    "InstallSnapshotReply": {"term": _REPLY_TERM, "success": _SUCCESS._replace(is_required=False)},
+    "Entry": {
+        "term": Field(int, "(log|entry)?term"),
+        "index": Field(int, "(log|entry)?index", False),
+        "type": Field(object, "(log|entry)?(type|kind)", False),
+        "command": Field(object, "command|cmd|data|payload|op|operation|action|key|value|val", False),
+    },
+}
+CALLS = tuple(kind for kind in FIELDS if kind != "Entry")
+
+# A field whose text is part of the call's name, as in {"type": "vote", …}.
+NAMING_FIELD = re.compile("(msg|message|rpc|vote)?(type|kind|method)|rpc")
+# Flags of a vote that do not make it a pre-vote.
+OTHER_VOTE_FLAG = re.compile(".*(transfer|force|disrupt).*")
+# Calls that may have a term, but neither elect nor replicate.
+OTHER_CALL = re.compile("timeoutnow|transfer|readindex|status|forward|propose")
+# Calls, and types of entries, that change the members.
+MEMBERSHIP = re.compile("conf(ig|change)|member|join|(add|remove)(peer|server|node|voter|learner)")
