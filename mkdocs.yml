@@ -113,6 +113,7 @@ nav:
       - Databases and queues:
           - docs/reference/runs.md
           - docs/reference/system-class.md
+          - docs/reference/raft-messages.md
           - docs/reference/workloads.md
           - docs/reference/faults.md
           - docs/reference/schedules.md

@@ -81,7 +81,7 @@ class Bodies:
             values["term"],
             blake2b(content.encode(), digest_size=6).hexdigest() if "command" in values else "",
             index=values.get("index") or None,  # A field that the system never sets is 0.
-            is_configuration=_is_membership(str(values.get("type"))),
+            is_configuration=bool(values.get("configuration")) or _is_membership(str(values.get("type"))),
             operation=self._operation(fields),
         )
 

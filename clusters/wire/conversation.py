@@ -83,6 +83,8 @@ class Conversation:
                 return message  # Some systems send a reply as a call of its own.
             if isinstance(message.body, InstallSnapshot) and not message.body.term:
                 return None  # This only continues the data of a snapshot.
+            if message.body.term < 0:
+                return None  # No node has such a term. Some systems send it to see who is alive.
             request = message
             return request
         finally:

@@ -19,6 +19,11 @@ _MAX_DEPTH = 2
 # A larger dict holds the user's data, such as the keys of a snapshot.
 _MAX_NESTED_FIELDS = 16
 _MAX_LISTED_CALLS = 8
+_OUTCOMES = {
+    "RequestVoteReply": "vote_granted",
+    "PreVoteReply": "vote_granted",
+    "AppendEntriesReply": "success",
+}
 
 # {a field's path, such as "header.term": the type of its value}
 Shape = Mapping[str, type]
@@ -98,6 +103,8 @@ class FieldMapping:
     def _make_plan(
         self, name: str, kind: str | None, paths: tuple[str, ...], types: tuple[type, ...], has_schema: bool
     ) -> _Plan | None:
+        if not all(isinstance(path, str) for path in paths):
+            raise Unreadable("a field's name is no text")
         scope = "Entry" if kind == "Entry" else name
         shape = {path: type_ for path, type_ in zip(paths, types, strict=True) if self._meaning(scope, path)}
         kind = kind or (self._raft.calls[name] if name in self._raft.calls else self._recognise(name, shape))
@@ -108,6 +115,10 @@ class FieldMapping:
             return None
 
         found = {ours: self._find(scope, shape, kind, ours) for ours in FIELDS[kind]}
+        if kind in _OUTCOMES and not found["term"]:
+            if not shape:
+                return None
+            self._check_no_receipt(scope, shape, _OUTCOMES[kind], found[_OUTCOMES[kind]])
         self._check_fields(scope, shape, kind, found, has_schema)
         if kind == "RequestVote" and name not in self._raft.calls:
             self._check_only_vote(name)
@@ -119,11 +130,12 @@ class FieldMapping:
 
     def _meaning(self, scope: str, path: str) -> str | None:
         """Return the last part of a field's path, or else the user's correction of it."""
-        last_part = str(path).rpartition(".")[2]
-        for key in (f"{scope}.{path}", path, last_part):
-            if key in self._raft.fields:
-                return self._raft.fields[key]
-        return last_part
+        key = self._correction_key(scope, path)
+        return path.rpartition(".")[2] if key is None else self._raft.fields[key]
+
+    def _correction_key(self, scope: str, path: str) -> str | None:
+        keys = (f"{scope}.{path}", path, path.rpartition(".")[2])
+        return next((key for key in keys if key in self._raft.fields), None)
 
     def _find(self, scope: str, shape: Shape, kind: str, ours: str) -> list[str]:
         """Return the outermost fields that may be the paper's field `ours`."""
@@ -175,7 +187,7 @@ class FieldMapping:
         shown = _show(scope or kind, shape)
         claimed = {path for paths in found.values() for path in paths}
         parents = {"", *(path.rpartition(".")[0] for path in claimed)}
-        spare = [path for path in shape if path not in claimed and str(path).rpartition(".")[0] in parents]
+        spare = [path for path in shape if path not in claimed and path.rpartition(".")[0] in parents]
 
         for ours, field in FIELDS[kind].items():
             paths = found[ours]
@@ -204,6 +216,15 @@ class FieldMapping:
                         f"in {shown}, {path} may mark a pre-vote; write {_line('fields', path, 'is_pre_vote')},"
                         f" or else {_line('fields', path, None)}"
                     )
+
+    def _check_no_receipt(self, scope: str, shape: Shape, outcome: str, paths: list[str]) -> None:
+        """Raise Unclear if a reply without a term, such as {"ok": true}, may only say that the request has arrived."""
+        for path in paths:
+            if "grant" not in plain(path) and self._correction_key(scope, path) is None:
+                raise Unclear(
+                    f"the reply {_show(scope, shape)} has no term; write {_line('fields', path, outcome)},"
+                    f" or if Raft's reply is a call of its own, {_line('fields', path, None)}"
+                )
 
     def _check_only_vote(self, name: str) -> None:
         """Raise Unclear if another call also asks for votes. A path may have a node's number, which does not count."""
@@ -248,7 +269,7 @@ def _convert(value: object, expected: type, path: str) -> object:
 
 
 def _show(name: str, shape: Shape) -> str:
-    return f"{name:.60}({', '.join(map(str, shape)):.300})"
+    return f"{name:.60}({', '.join(shape):.300})"
 
 
 def _line(argument: str, theirs: str, ours: str | None) -> str:

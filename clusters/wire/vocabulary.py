@@ -72,6 +72,7 @@ FIELDS: dict[str, dict[str, Field]] = {
         "term": Field(int, "(log|entry)?term"),
         "index": Field(int, "(log|entry)?index", False),
         "type": Field(object, "(log|entry)?(type|kind)", False),
+        "configuration": Field(object, "conf(ig|iguration)?(change)?|members(hip)?(change)?", False),
         "command": Field(object, "command|cmd|data|payload|op|operation|action|key|value|val", False),
     },
 }

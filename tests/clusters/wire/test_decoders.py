@@ -1,0 +1,110 @@
+"""Each format gives the same messages however its bytes are split, and bad bytes give a gap."""
+
+from pathlib import Path
+from random import Random
+from unittest.mock import ANY
+
+import pytest
+
+from crosswind import Raft
+from crosswind._raft_messages import (
+    AppendEntries,
+    AppendEntriesReply,
+    Entry,
+    InstallSnapshot,
+    InstallSnapshotReply,
+    Message,
+    RequestVote,
+    RequestVoteReply,
+)
+from crosswind.clusters.wire.decoders.gob import Gob
+from tests.clusters.wire.traffic import FORMATS, SAMPLES, Wire, json_line
+
+_GOB = [
+    (1, AppendEntries(1, -1, -1, -1)),
+    (2, AppendEntries(2**40, 0, 0, 0, tuple(Entry(term, ANY) for term in (1, 2, 2, 3)))),
+    (3, AppendEntries(9, 4, 3, 2)),
+    (1, AppendEntriesReply(1, False)),
+    (2, AppendEntriesReply(2**40, True)),
+]
+_VOTE = [(1, RequestVote(2, 5, 1)), (1, RequestVoteReply(2, True))]
+EXPECTED = {
+    "grpc": [
+        (1, RequestVote(2, 0, 0, is_pre_vote=True)),
+        (2, AppendEntries(2, 0, 0, 0, (Entry(2, ANY, 1),))),
+        (None, AppendEntriesReply(2, True, 1)),
+        (1, RequestVoteReply(1, False)),
+    ],
+    "http": [*_VOTE, (2, AppendEntries(2, 5, 1, 4)), (2, AppendEntriesReply(2, True))],
+    "gob": _GOB,
+    "gob-over-http": _GOB,
+    "hashicorp": [
+        (1, RequestVote(2, 5, 1, is_pre_vote=True)),
+        (2, AppendEntries(2, 5, 1, 4, (Entry(2, ANY, 6, is_configuration=True),))),
+        (1, RequestVoteReply(2, True, is_pre_vote=True)),
+        (3, InstallSnapshot(2, 5, 1)),
+        (3, InstallSnapshotReply(2, True)),
+    ],
+    "function": _VOTE,
+}
+
+
+@pytest.mark.parametrize("name", FORMATS)
+def test_messages_do_not_depend_on_how_the_bytes_are_split(name):
+    raft, traffic = FORMATS[name]
+    for size in (1, 2, 7, 50, 10_000):
+        pieces = [(side, data[at : at + size]) for side, data in traffic for at in range(0, len(data), size)]
+        wire = Wire(raft).carry(pieces)
+        assert wire.gaps == []
+        assert [(message.call, message.body) for message in wire.lines(Message)] == EXPECTED[name]
+
+
+@pytest.mark.parametrize("rounds", [40, pytest.param(5000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("name", FORMATS)
+def test_bad_bytes_give_gaps_and_leave_earlier_messages_as_they_are(name, rounds):
+    raft, traffic = FORMATS[name]
+    whole = Wire(raft).carry(traffic).bodies
+    rng = Random(name)
+    reasons = set()
+    for _ in range(rounds):
+        index = rng.randrange(len(traffic))
+        side, data = traffic[index]
+        at = rng.randrange(len(data))
+        cut_off = Wire(raft).carry([*traffic[:index], (side, data[:at])])
+        earlier = cut_off.bodies
+        assert earlier == whole[: len(earlier)]
+        assert cut_off.gaps == []
+
+        noise = rng.choice([rng.randbytes(1), rng.randbytes(9), data[at : at + 2] * 1500, b"\xf8" * 9, b""])
+        rest = noise + data[at + rng.choice([1, len(noise)]) :]
+        damaged = Wire(raft).carry([*traffic[:index], (side, data[:at]), (side, rest), *traffic[index + 1 :]])
+        assert damaged.bodies[: len(earlier)] == earlier
+        reasons.update(damaged.gaps)
+    assert len(reasons) > 1
+
+
+def test_gob_reads_interfaces_within_interfaces():
+    values = list(Gob().feed((SAMPLES / "net_rpc.requests").read_bytes()))
+    put = {"Key": "x", "Value": {"Pair": [-300, 0]}, "Tags": {"a": 1.5}, "At": ANY}
+    assert [entry["Command"] for entry in values[3]["Entries"]] == [put, None, 7, put]
+
+
+def test_a_proto_file_reads_like_its_generated_module():
+    pytest.importorskip("grpc_tools")
+    (proto,) = (Path(__file__).parents[3] / "proto").rglob("raft.proto")
+    assert Wire(Raft(proto)).carry(FORMATS["grpc"][1]).bodies == [body for _, body in EXPECTED["grpc"]]
+
+
+@pytest.mark.parametrize(
+    ("raft", "traffic", "reason"),
+    [
+        (Raft(), [(False, b"\x16\x03\x01" + bytes(50))], "encrypted with TLS"),
+        (Raft(), [(False, b"something of its own")], "Raft(decode=…)"),
+        (Raft(), FORMATS["grpc"][1], 'Raft("raft.proto")'),
+        (Raft(decode=json_line), [(False, b"{\n")], "`decode` raised JSONDecodeError"),
+        (Raft(decode=json_line), [(False, b"[]\n")], "`decode` returned a list"),
+        (Raft(decode=lambda stream: None), [(False, b"x")], "`decode` read nothing"),
+    ],
+)
+def test_a_gap_says_why_a_link_cannot_be_read(raft, traffic, reason):
+    assert reason in Wire(raft).carry(traffic).gaps[0]

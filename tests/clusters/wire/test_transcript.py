@@ -1,0 +1,186 @@
+"""The mapping, the pairing of replies, and what a transcript adds to each message."""
+
+import asyncio
+import re
+from ast import literal_eval
+
+import pytest
+
+from crosswind import ClusterError, Raft
+from crosswind._raft_messages import (
+    AppendEntries,
+    End,
+    Gap,
+    Message,
+    RequestVote,
+    RequestVoteReply,
+    Setup,
+    decode_line,
+)
+from crosswind.clusters.machine import capture
+from crosswind.clusters.wire import recorder
+from crosswind.clusters.wire.declaration import Declaration
+from crosswind.system.description import Description
+from tests.clusters.wire.traffic import ACCEPTED, APPEND, GRANTED, PORTS, VOTE, Wire, json_line, line, post
+
+
+@pytest.mark.parametrize(
+    ("traffic", "first"),
+    [
+        (post("/vote", {"term": 2, "tip": 5, "lastLogTerm": 1}, GRANTED), RequestVote(2, 5, 1)),
+        (post("/vote", VOTE | {"dry": True}, GRANTED), RequestVote(2, 5, 1, True)),
+        (post("/vote", VOTE | {"currentTerm": 2}, GRANTED), RequestVote(2, 5, 1)),
+        (post("/vote", VOTE, {"ok": True}), RequestVote(2, 5, 1)),
+        (post("/probe", VOTE, GRANTED) + post("/vote", VOTE, GRANTED), RequestVote(2, 5, 1, True)),
+        (post("/hello", {"term": 1}, {}) + post("/vote", VOTE, GRANTED), RequestVote(2, 5, 1)),
+    ],
+)
+def test_an_unclear_mapping_is_refused_with_a_line_that_mends_it(traffic, first):
+    refusal = Wire(Raft()).carry(traffic).transcript.refusal
+    argument, value = re.search(r"Raft\(…, (\w+)=(\{.*?\})\)", refusal).groups()
+    mended = Wire(Raft(**{argument: literal_eval(value)})).carry(traffic)
+    assert mended.gaps == []
+    assert mended.bodies[0] == first
+
+
+def test_json_may_leave_out_zeros_and_the_mapping_says_so():
+    wire = Wire(Raft()).carry(post("/vote", {"term": "1", "candidateId": "a"}, {"term": 3}, status=409))
+    assert wire.bodies == [RequestVote(1, 0, 0), RequestVoteReply(3, False)]
+    assert "last_log_index=(left out)" in wire.lines(Setup)[0].mapping[0]
+
+
+def test_an_error_is_no_reply_and_other_traffic_no_gap():
+    wire = Wire(Raft(port="raft"))
+    wire.carry(post("/put", {"key": "term"}, "done") + post("/vote", VOTE, {"error": "stopped"}, status=500))
+    wire.carry([(False, b"gossip in a format of its own")], port=2)
+    assert wire.bodies == [RequestVote(2, 5, 1)]
+    assert wire.gaps == []
+
+
+def test_a_reply_may_be_a_call_of_its_own():
+    wire = Wire(Raft(fields={"ok": None})).carry(post("/raft", VOTE, {"ok": True}))
+    wire.carry(post("/raft", GRANTED, {"ok": True}), "b", "a")
+    assert wire.bodies == [RequestVote(2, 5, 1), RequestVoteReply(2, True)]
+
+
+def test_replies_in_a_pipeline_are_paired_only_if_the_class_says_that_they_are_in_order():
+    traffic = [line(False, APPEND)] * 2 + [line(True, ACCEPTED)] * 2
+    assert "in_order=True" in Wire(Raft(decode=json_line)).carry(traffic).gaps[0]
+    ordered = Wire(Raft(decode=json_line, in_order=True)).carry(traffic)
+    assert [message.call for message in ordered.lines(Message)] == [1, 2, 1, 2]
+
+
+def _entries(raft, *entries):
+    wire = Wire(raft).carry(post("/append", APPEND | {"entries": entries}, ACCEPTED))
+    return wire, wire.bodies[0].entries
+
+
+def test_a_digest_covers_the_command_and_nothing_else():
+    _, (first, same, other) = _entries(
+        Raft(),
+        {"term": 1, "command": {"k": "x", "v": 1}, "applied": False},
+        {"term": 1, "command": {"v": 1, "k": "x", "ttl": None}, "applied": True},
+        {"term": 1, "command": {"k": "x", "v": 2}, "applied": False},
+    )
+    assert first.digest == same.digest
+    assert first.digest != other.digest
+
+
+def test_operations_are_told_only_if_the_function_never_fails():
+    raft = Raft(operation=lambda entry: ("write", entry["key"].encode(), 3))
+    wire, (entry,) = _entries(raft, {"term": 1, "key": "x"})
+    assert entry.operation == ("write", "x", 3)
+    assert wire.lines(Setup)[0].tells_operations
+
+    wire, _ = _entries(raft, {"term": 1})
+    assert "`operation` raised KeyError" in wire.gaps[0]
+    assert not wire.lines(Setup)[0].tells_operations
+
+
+def test_an_unidentified_caller_is_known_by_what_it_calls_itself():
+    wire = Wire(Raft()).carry(post("/vote", VOTE, GRANTED)).carry(post("/vote", VOTE, GRANTED), "", "c")
+    assert [message.sender for message in wire.lines(Message)] == ["a", "b", "a", "c"]
+    assert wire.gaps == []
+    wire.carry(post("/vote", VOTE | {"candidateId": "b"}, GRANTED), "", "c")
+    assert "identified" in wire.gaps[0]
+
+
+def test_a_message_has_its_times_and_the_starts_of_the_processes_that_talked():
+    wire = Wire(Raft())
+    for node, time_ns in (("a", 0), ("b", 0), ("b", 5), ("a", 6)):
+        wire.transcript.note_start(node, time_ns)
+    (_, request), (_, reply) = post("/vote", VOTE, GRANTED)
+    connection = wire.capture.open("a", "b", 1)
+    connection.see(False, request)
+    wire.now_ns = 9
+    connection.note_passed(False, len(request))
+    connection.see(True, reply)
+    wire.transcript.feed(wire.capture.take())
+    found = [(it.seen_ns, it.passed_ns, it.sender_boot, it.receiver_boot) for it in wire.lines(Message)]
+    assert found == [(1, 9, 1, 2), (9, None, 2, 1)]
+
+
+def test_the_leader_is_who_sends_entries_in_the_highest_term_until_it_falls_silent():
+    wire = Wire(Raft()).carry(post("/append", APPEND, ACCEPTED))
+    wire.carry(post("/append", APPEND | {"term": 1}, ACCEPTED), "c")
+    assert wire.bodies[2] == AppendEntries(1, 5, 1, 4)
+    assert wire.transcript.leader(silence_s=1) == "a"
+    wire.now_ns = 2 * 10**9
+    assert wire.carry([]).transcript.leader(silence_s=1) is None
+
+
+def test_a_capture_that_overflows_leaves_a_gap(monkeypatch):
+    monkeypatch.setattr(capture, "MAX_BACKLOG_BYTES", 1)
+    wire = Wire(Raft()).carry([(False, bytes(2**20))], caller="client").carry([])
+    assert "lower --rate" in wire.gaps[0]
+
+
+@pytest.mark.parametrize(("max_bytes", "kinds"), [(1, [Message] * 2), (10**6, [Message] * 4 + [Gap])])
+def test_a_recording_that_is_full_or_has_lost_its_source_says_so(tmp_path, monkeypatch, max_bytes, kinds):
+    monkeypatch.setattr(recorder, "MAX_STORED_BYTES", max_bytes)
+    source = capture.Capture(lambda: 1)
+    connection = source.open("a", "b", 1, reports_passing=False)
+    calls = [post("/vote", VOTE, GRANTED)] * 2
+
+    async def take():
+        if not calls:
+            raise ClusterError("the supervisor has ended")
+        for is_reply, data in calls.pop():
+            connection.see(is_reply, data)
+        return source.take()
+
+    async def record():
+        recording = recorder.RaftRecorder(Declaration.of(Raft(), PORTS, Wire), tmp_path)
+        recording.start(take)
+        await recording.save(tmp_path / "nodes")
+        recording.stop()
+
+    asyncio.run(record())
+    lines = list(map(decode_line, (tmp_path / "nodes/raft.jsonl").read_bytes().splitlines()))
+    assert list(map(type, lines)) == [*kinds, Setup, End]
+    assert ("only the first 2" in lines[-2].mapping[-1]) == (max_bytes == 1)
+
+
+@pytest.mark.parametrize(
+    ("raft", "text"),
+    [
+        (Raft("missing.proto"), "there is no file"),
+        (Raft(re), "defines no gRPC service"),
+        (Raft(3), "expected a .proto file"),
+        (Raft(fields={"term": "epoch"}), "expected None or one of"),
+        (Raft(calls=["Ping"]), "expected {your name"),
+        (Raft(operation="write"), "expected a function"),
+        (Raft(port="peer"), "expected one of gossip, raft"),
+        (Raft(voters=["d"]), "some of a, b, c"),
+    ],
+)
+def test_a_wrong_argument_is_refused(raft, text):
+    with pytest.raises(ClusterError, match=re.escape(text)):
+        Wire(raft)
+
+
+def test_a_class_may_still_use_the_name_for_something_else():
+    class Store:
+        raft = 7001
+
+    assert not Description.of(Store).has_leaders
