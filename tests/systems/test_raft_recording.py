@@ -70,4 +70,4 @@ def test_an_unclear_mapping_ends_the_start():
 @pytest.mark.long
 def test_a_leader_without_votes_is_found():
     with pytest.raises(AssertionError, match=r"FAIL .*majority"):
-        crosswind.run(elections.SelfElected, nemesis="none", time_limit_s=2)
+        crosswind.run(elections.SelfElected, nemesis="none", time_limit_s=3)

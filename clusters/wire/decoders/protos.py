@@ -92,12 +92,13 @@ def _compile(path: Path, modified_ns: int) -> list[Any]:
 
 def _fields(message: Any) -> dict[str, Any]:
     """Return all fields as plain values. protobuf's MessageToDict is slower, and turns numbers and bytes into text."""
-    return {name: read(message) for name, read in _readers(type(message))}
+    return {name: read(message) for name, read in _readers(message.DESCRIPTOR)}
 
 
 @cache
-def _readers(message_class: Any) -> list[tuple[str, Callable[[Any], Any]]]:
-    return [(field.name, _reader(field, message_class())) for field in message_class.DESCRIPTOR.fields]
+def _readers(descriptor: Any) -> list[tuple[str, Callable[[Any], Any]]]:
+    empty_message = message_factory.GetMessageClass(descriptor)()
+    return [(field.name, _reader(field, empty_message)) for field in descriptor.fields]
 
 
 def _reader(field: Any, empty_message: Any) -> Callable[[Any], Any]:
