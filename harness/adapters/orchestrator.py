@@ -179,8 +179,6 @@ class Orchestrator(System[Clouds]):
             options["disks"] = True
         if plan.has_jobs:
             options["jobs"] = True
-        if plan.cluster == "local" and plan.nodes > 1:
-            options["records_raft"] = True
         return CLUSTERS[plan.cluster](
             plan.seed,
             nodes=plan.nodes,
