@@ -92,6 +92,13 @@ class Disk:
         as_user = ["--preserve-credentials", "--user"] if needs_user_namespace() else []
         return ["nsenter", f"--target={self._namespace_pid}", *as_user, "--mount", "--", *wrapped]
 
+    def namespaces(self) -> list[str]:
+        """Return the paths of the namespaces that a running process must join, in this order, to see the disk."""
+        if self._namespace_pid is None:
+            return []
+        kinds = ["user", "mnt"] if needs_user_namespace() else ["mnt"]
+        return [f"/proc/{self._namespace_pid}/ns/{kind}" for kind in kinds]
+
     def cut_power(self, *programs: subprocess.Popen[Any], torn: Torn = None) -> Lost:
         """Simulate a power failure: kill all the programs at once, and discard their unsynced writes.
 

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -25,6 +26,7 @@ from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.launch import ProcessLocation
 from crosswind.clusters.orchestrator.observer import Observed, Observer
 from crosswind.clusters.process.supervised import Supervised
+from crosswind.clusters.process.template import Fork
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.system.orchestrator import job_operations
 from crosswind.system.orchestrator.client import Client, Service
@@ -302,11 +304,20 @@ class LocalCluster(Observed, Supervised):
         self._grpc = addresses["grpc"]
         self._http = addresses["http"]
         self._links = {(a, b): address for a, b, address in addresses["links"]}
+        await self._start_templates()
         self._observer = Observer(self.cluster_id, self._grpc, self._http, self._tls)
         if self.raft_recorder:
             await self._record(self.raft_recorder)
         if self._disks:
             await self._disks.mount({name: self._directory(name) / "disk" for name in self.nodes})
+
+    async def _start_templates(self) -> None:
+        env = launch.template_environment(python_env(inherited_environment()) | self._env)
+        templates = launch.template_modules(
+            self._mutant, workers=bool(self.workers), store=bool(self.services)
+        )
+        for name, modules in templates.items():
+            await self._ask("start_template", name=name, modules=modules, env=env)
 
     async def _start_node(self, name: str) -> Facts:
         """Start a worker, the store or a control-plane node, unless it runs.
@@ -328,15 +339,13 @@ class LocalCluster(Observed, Supervised):
             env["PUBLIC_URLS"] = ",".join(f"{node}=http://{self._http[node]}" for node in self.nodes)
             if self.services:
                 env["PUBLIC_STORE_URL"] = f"http://{self._grpc[object_store.NAME]}"
-            command = self.node_command()
             if self._disks:
                 # The write-ahead log goes on the simulated disk. The event log stays outside, where no fault hits it.
                 env |= {
                     "DATA_DIR": str(self._directory(name) / "disk"),
                     "EVENT_DIR": str(self._directory(name)),
                 }
-                command = await self._disks.command(name, command)
-            report = await self._spawn(name, command, env)
+            report = await self._spawn(name, self.node_command(), env)
         if report["pid"] != report["was_pid"]:
             self.starts[name] = self.starts.get(name, 0) + 1
             if self.raft_recorder:
@@ -349,7 +358,21 @@ class LocalCluster(Observed, Supervised):
             inherited = {key: value for key, value in inherited.items() if not object_store.is_setting(key)}
         env = {**python_env(inherited), **variables, **self._env}
         directory = str(self._directory(name))
-        return await self._ask("spawn", name=name, argv=argv, env=env, directory=directory)
+        fork = asdict(self._fork_of(name, argv)) if launch.can_fork(argv) else None
+        if self._disks and name in self.nodes:
+            argv = await self._disks.command(name, argv)
+        return await self._ask(
+            "spawn", timeout_s=START_TIMEOUT_S, name=name, argv=argv, env=env, directory=directory, fork=fork
+        )
+
+    def _fork_of(self, name: str, argv: Sequence[str]) -> Fork:
+        """Return how to fork a process. A node changes its template at each start."""
+        turn = self.nodes.index(name) + self.starts.get(name, 0) if name in self.nodes else 0
+        template = launch.TEMPLATES[turn % len(launch.TEMPLATES)]
+        if self._disks and name in self.nodes:
+            disk = self._disks.of(name)
+            return Fork(template, argv, str(disk.path), disk.namespaces())
+        return Fork(template, argv, str(self._directory(name)))
 
     def _location(self, name: str) -> ProcessLocation:
         peers = ",".join(f"{node}={address}" for node, address in self.addresses(name).items())

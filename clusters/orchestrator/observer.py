@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from collections.abc import Mapping
+from email import message_from_bytes
 from typing import TYPE_CHECKING, Any, Protocol
 
 import grpc
@@ -45,12 +47,8 @@ class Observer:
             node: connect(address, "worker" if node in sites.WORKERS else "control-plane", tls)
             for node, address in grpc_addresses.items()
         }
-        import aiohttp  # slow to import, and every pytest session with Crosswind imports this module
-
-        self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=HTTP_TIMEOUT_S))
 
     async def close(self) -> None:
-        await self._session.close()
         await asyncio.gather(*(channel.close() for channel in self._channels.values()))
 
     async def serving(self, node: str, timeout_s: float) -> bool:
@@ -89,13 +87,24 @@ class Observer:
 
     async def get(self, node: str, path: str) -> tuple[int, bytes] | None:
         """Return (status, body) of an HTTP GET, or None if there was no answer."""
-        import aiohttp
-
         try:
-            async with self._session.get(f"http://{self._http[node]}{path}") as answer:
-                return answer.status, await answer.read()
-        except (aiohttp.ClientError, TimeoutError, OSError):
+            async with asyncio.timeout(HTTP_TIMEOUT_S):
+                return await _http_get(self._http[node], path)
+        except (asyncio.IncompleteReadError, OSError):
             return None
+
+
+async def _http_get(address: str, path: str) -> tuple[int, bytes]:
+    """Return the status and the body. This does without aiohttp, whose import takes a third of a second."""
+    host, _, port = address.rpartition(":")
+    reader, writer = await asyncio.open_connection(host, int(port))
+    with contextlib.closing(writer):
+        writer.write(f"GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n".encode())
+        status_line = await reader.readuntil(b"\r\n")
+        headers = message_from_bytes(await reader.readuntil(b"\r\n\r\n"))
+        # Every answer of a node or a worker states its length.
+        body = await reader.readexactly(int(headers.get("Content-Length", 0)))
+    return int(status_line.split()[1]), body
 
 
 class Observed:

@@ -24,6 +24,9 @@ _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
 _PID_BYTES = 4
 
+# Takes a node's environment and descriptors, and returns whether it has started the node (Template.fork).
+ForkNode = Callable[[Mapping[str, str], Sequence[int]], bool]
+
 
 class Child:
     """A started command. Its output is appended to stdout.log and stderr.log in `directory`.
@@ -34,6 +37,7 @@ class Child:
     host:     the virtual host (a set of Linux namespaces) on which the command runs, if any
     daemons:  whether the command may daemonise when it runs on a host. If so, and the command exits with code 0, the
               node counts as running until its last process exits
+    fork:     a quicker way to start the same program. `argv` runs only if that declines
     pid:      the command's process id
     code:     the command's exit code (negative for a signal), or None while the command runs
     gone:     a future that completes when the last process has ended
@@ -51,6 +55,7 @@ class Child:
         *,
         host: Host | None = None,
         daemons: bool = True,
+        fork: ForkNode | None = None,
     ) -> None:
         self._daemons = daemons and host is not None
         self._directory = directory
@@ -66,23 +71,28 @@ class Child:
         stdout, stderr = (directory / log for log in strays.LOGS)
         # On this socket come the pids of the reaper and of the command, and later the command's exit code.
         self._socket, reaper_socket = socket.socketpair()
-        if host:
-            # On a host, the reaper is a grandchild whose parent exits at once. Adopt it, to be able to wait for it.
+        if host or fork:
+            # The reaper is then a grandchild whose parent exits at once. Adopt it, to be able to wait for it.
             _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+        # The mark in the environment lets `strays` find the node's processes if they are left behind.
+        env = {**env, strays.MARK: str(directory.resolve())}
+        self._popen: subprocess.Popen[bytes] | None = None
         try:
             with reaper_socket, stdout.open("ab") as stdout_file, stderr.open("ab") as stderr_file:
-                self._forked = subprocess.Popen(
-                    argv,
-                    # The mark in the environment lets `strays` find the node's processes if they are left behind.
-                    env={**env, strays.MARK: str(directory.resolve())},
-                    cwd=directory,
-                    stdin=subprocess.DEVNULL,
-                    stdout=stdout_file,
-                    stderr=stderr_file,
-                    pass_fds=keep_fds,
-                    # `preexec_fn` is safe here, because the supervisor has only one thread.
-                    preexec_fn=lambda: _fork_below_reaper(reaper_socket.fileno(), keep_fds, host),  # noqa: PLW1509
-                )
+                descriptors = [stdout_file.fileno(), stderr_file.fileno(), reaper_socket.fileno(), *keep_fds]
+                is_forked = fork is not None and fork(env, descriptors)
+                if not is_forked:
+                    self._popen = subprocess.Popen(
+                        argv,
+                        env=env,
+                        cwd=directory,
+                        stdin=subprocess.DEVNULL,
+                        stdout=stdout_file,
+                        stderr=stderr_file,
+                        pass_fds=keep_fds,
+                        # `preexec_fn` is safe here, because the supervisor has only one thread.
+                        preexec_fn=lambda: fork_below_reaper(reaper_socket.fileno(), keep_fds, host),  # noqa: PLW1509
+                    )
         except BaseException as error:
             self._socket.close()
             # Popen raises SubprocessError if `preexec_fn` has failed, which has then written the reason to stderr.
@@ -130,11 +140,8 @@ class Child:
         self._loop.remove_reader(self._socket)
         self._socket.close()
         self.gone.set_result(None)
-        code = self._forked.wait()
+        code = self._wait_for_reaper()
         if self._host:
-            # On a host, the reaper is not the forked process but its child, which we have adopted.
-            _, status = os.waitpid(self._reaper_pid, 0)
-            code = os.waitstatus_to_exitcode(status)
             # Like a shell, the reaper reports signal N as 128 + N. Convert that to -N, as `subprocess` reports it.
             signal_number = code - 128
             if 0 < signal_number < signal.NSIG:
@@ -145,6 +152,15 @@ class Child:
         if self.code is None:
             self._note_exit(code)
 
+    def _wait_for_reaper(self) -> int:
+        """Return the exit code of the reaper, which we have either started or adopted."""
+        if self._popen is not None:
+            code = self._popen.wait()
+            if not self._host:
+                return code
+        _, status = os.waitpid(self._reaper_pid, 0)
+        return os.waitstatus_to_exitcode(status)
+
     def _note_exit(self, code: int) -> None:
         self.code = code
         if not self.expected:
@@ -152,7 +168,7 @@ class Child:
             self._on_exit(code)
 
 
-def _fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host | None) -> None:
+def fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host | None) -> None:
     """Fork, and return only in the child, which then runs the command. The parent becomes the reaper.
 
     This way the command does not have to wait for another Python interpreter to start, and Popen can still report why
@@ -181,7 +197,7 @@ def _fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host |
         if host:
             _call_logging_errors(host.finish)  # This mounts /proc, and drops the extra capabilities.
         os.setpgid(0, 0)
-        _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        end_with_parent()
         signal.pthread_sigmask(signal.SIG_SETMASK, original_mask)
         return
 
@@ -191,6 +207,11 @@ def _fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host |
         os.close(descriptor)
     os.chdir("/")
     os.execv(sys.executable, [sys.executable, "-I", "-S", reaper.__file__, str(command_pid)])
+
+
+def end_with_parent() -> None:
+    """Have the kernel kill the current process when its parent ends."""
+    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 def _outer_pid() -> int:

@@ -10,6 +10,7 @@ import asyncio
 import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,7 +28,8 @@ from crosswind.clusters.machine.process_tree import (
     stopping,
 )
 from crosswind.clusters.netns.hosts.boot import Host
-from crosswind.clusters.process.child import Child
+from crosswind.clusters.process.child import Child, ForkNode
+from crosswind.clusters.process.template import Fork, Template
 
 if TYPE_CHECKING:
     from crosswind._records import ProcessReport, ProcessReports
@@ -48,6 +50,11 @@ class Processes:
         self._keep_fds = tuple(keep_fds)
         self._children: dict[str, Child] = {}
         self._pausing: dict[asyncio.Future[Facts], Sequence[str]] = {}
+        self._templates: dict[str, Template] = {}
+
+    def start_template(self, name: str, modules: Sequence[str], env: Mapping[str, str]) -> None:
+        """Start a process that imports these modules, and from which nodes can be forked."""
+        self._templates[name] = Template(modules, env)
 
     async def restart(
         self,
@@ -56,15 +63,23 @@ class Processes:
         env: Mapping[str, str],
         directory: Path,
         host: Facts | None = None,
+        fork: Facts | None = None,
     ) -> Facts:
         """Start a node as `spawn` does. If its previous process was told to end, wait for that exit first.
 
         host: the fields of the virtual host (a set of Linux namespaces) on which the node runs, if any
+        fork: the fields of a Fork, if the node can be forked from a template
         """
+        fork_node = None
+        if fork:
+            template = self._templates[fork["template"]]
+            await asyncio.wait([template.ready])
+            fork_node = partial(template.fork, Fork(**fork))
+
         previous = self._children.get(name)
         if previous and previous.expected:  # `expected` means that it was told to end.
             await _until_gone(previous, TERMINATE_S)
-        return self.spawn(name, argv, env, directory, Host(**host) if host else None)
+        return self.spawn(name, argv, env, directory, Host(**host) if host else None, fork_node)
 
     def spawn(
         self,
@@ -73,6 +88,7 @@ class Processes:
         env: Mapping[str, str],
         directory: Path,
         host: Host | None = None,
+        fork: ForkNode | None = None,
     ) -> Facts:
         """Start a node unless it is running. Its output is appended to stdout.log and stderr.log in `directory`.
 
@@ -85,7 +101,7 @@ class Processes:
         previous = self._children.get(name)
         is_running = previous is not None and previous.code is None  # It has no exit code yet.
         if not is_running:
-            self._children[name] = Child(argv, env, directory, self._keep_fds, on_exit, host=host)
+            self._children[name] = Child(argv, env, directory, self._keep_fds, on_exit, host=host, fork=fork)
         return {"pid": self._children[name].pid, "was_pid": previous.pid if previous else None}
 
     async def pause(self, names: Sequence[str]) -> ProcessReports:
@@ -154,6 +170,9 @@ class Processes:
         """Kill all nodes, including the paused ones, and wait until their processes are gone."""
         for child in self._children.values():
             child.kill()
+        while self._templates:
+            _, template = self._templates.popitem()
+            template.close()
         for child in self._children.values():
             child.wait()
 

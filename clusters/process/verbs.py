@@ -34,6 +34,9 @@ class ProcessVerbs:
     ) -> Facts:
         return await self.processes.restart(name, argv, env, Path(directory), **how)
 
+    async def start_template(self, name: str, modules: list[str], env: dict[str, str]) -> None:
+        self.processes.start_template(name, modules, env)
+
     async def run(
         self, argv: list[str], env: dict[str, str], directory: str, within_s: float, host: Facts | None = None
     ) -> int | None:

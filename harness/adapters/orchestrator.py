@@ -252,21 +252,14 @@ class _Phases:
 
     async def begin(self) -> None:
         await until(lambda: self._watch.leader is not None, LEADER_DEADLINE_S, _POLL_S, what="a leader")
-        await until(
-            lambda: self._workers_online(0), WORKERS_DEADLINE_S, _POLL_S, what="the workers to register"
-        )
+        await self._until_workers_online(0, "the workers to register")
 
     async def after_step(self) -> None: ...
 
     async def after_heal(self, began_ns: int, *, recovered: bool) -> RunFacts:
         if not recovered:
             return {}
-        online = await until(
-            lambda: self._workers_online(began_ns),
-            WORKERS_DEADLINE_S,
-            _POLL_S,
-            what="the workers to come back",
-        )
+        online = await self._until_workers_online(began_ns, "the workers to come back")
         return {"workers_online": online}
 
     async def catch_up(self) -> RunFacts:
@@ -287,6 +280,15 @@ class _Phases:
         await asyncio.sleep(max(0.0, apply_deadline_s - now_s()))
         await self._watch.ask_for_workers()
         return {"final_reads": {"wanted": wanted, "answered": answered}, "settled": settled}
+
+    async def _until_workers_online(self, since_ns: int, what: str) -> bool:
+        async def are_online() -> bool:
+            # The watch asks only once a second. Waiting for that is free only in the simulator.
+            if self._cluster.name != SIMULATOR:
+                await self._watch.ask_for_workers()
+            return self._workers_online(since_ns)
+
+        return await until(are_online, WORKERS_DEADLINE_S, _POLL_S, what=what)
 
     def _workers_online(self, since_ns: int) -> bool:
         """Return whether the leader has reported all workers as online since this time."""
