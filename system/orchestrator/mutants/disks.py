@@ -67,7 +67,7 @@ DISKS = (
         Place(WAL, "sync", _sync_now_and_then),
         simulated=Place(REPLICA, "persist", _durable_once_written),
         unseen="the machines of a majority must die in the milliseconds between write and sync",
-        nemeses=("kill",),
+        nemeses=("power-off",),
         caught_by=("committed-log", "monotone", "log-matching"),
     ),
     Mutant(

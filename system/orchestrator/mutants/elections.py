@@ -15,15 +15,13 @@ NODE = "crosswind.system.orchestrator.raft.node:RaftNode"
 _become_follower = before(NODE, "become_follower")
 _on_append_entries = before(NODE, "on_append_entries")
 _on_message = before(NODE, "on_message")
+_remember = before(NODE, "remember")
 
 
 def _remember_in_memory(self: RaftNode, term: int, voted_for: str | None) -> None:
-    """Set the term and the vote in memory, without writing them to disk."""
-    new_term = term != self.current_term
-    self.current_term = term
+    """Write the term to disk as usual, but keep the vote only in memory."""
+    _remember(self, term, None)
     self.voted_for = voted_for
-    if new_term:
-        self.note("term", term=term)
     if voted_for is not None:
         self.note("vote", **{"term": term, "for": voted_for})
 
@@ -97,7 +95,7 @@ ELECTIONS = (
     Mutant(
         "E01",
         "vote-in-memory",
-        "term and vote are not persisted before a vote is answered",
+        "the term is persisted, but the vote is not",
         ("PySyncObj#202", "raft-java#57"),
         Place(NODE, "remember", _remember_in_memory),
     ),
