@@ -132,6 +132,13 @@ class Invariants(TypedDict):
     commits: int
 
 
+class IgnoredLosses(TypedDict):
+    """The steps of a real run that have the option `lose_unsynced`, which only the simulator can carry out."""
+
+    steps: list[int]
+    may_be_needed: bool  # whether the schedule is that of a run which failed in the simulator
+
+
 class RunFacts(TypedDict, total=False):
     """The metadata of a run that checkers and reports use, in addition to its operations.
 
@@ -158,6 +165,7 @@ class RunFacts(TypedDict, total=False):
     # The faults.
     nemeses: list[str]  # as they were planned
     own_faults: list[str]
+    ignored_losses: IgnoredLosses
     declared: dict[str, _Json]  # {name: its nemesis.does.Does}
     silences: list[SilentSpan]
     crash_points: list[_Json]

@@ -30,6 +30,7 @@ from crosswind.harness.clock import Clock, now_s
 from crosswind.harness.injection.back_to_back import BackToBack
 from crosswind.harness.injection.background import Background
 from crosswind.harness.injection.injector import Injector
+from crosswind.harness.injection.unsynced import ignored_losses, without_loss
 from crosswind.harness.planning.plan import Plan, Planner
 from crosswind.harness.planning.time_budget import SLOW_START_S
 from crosswind.harness.protocols import Clients, Cluster
@@ -223,6 +224,8 @@ class Trial:
             self.schedule = self._draw_schedule(
                 cluster, faults, plan.seed, plan.length_s / plan.pace, leader_first
             )
+        if not self.clock.virtual:
+            self.facts |= ignored_losses(self.schedule, self.plan.schedule)
 
         # The checkers need to know what each kind of fault declares that it does to the system.
         fault_names = dict.fromkeys([*self._faults, *(step.nemesis for step in self.schedule)])
@@ -251,6 +254,8 @@ class Trial:
             known=self._faults,
             fail_over=fail_over,
         )
+        if not self.clock.virtual:
+            steps = tuple(map(without_loss, steps))
         return paced([self._system.adapt(step, cluster) for step in steps], self.plan.pace)
 
     def _turns(self, cluster: Cluster) -> Turns:

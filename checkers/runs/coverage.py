@@ -6,6 +6,7 @@ The verdict is vacuous in each of these cases:
 - A planned nemesis injected no fault, or no operation was in flight during its faults.
 - There is no proof that a fault took effect, or the system's own traffic refutes the proof (refuted.py).
 - There is no proof that the two faults of a pair happened in the planned order (pairs.py).
+- Real processes repeat a failure of the simulator, but without its losses of unsynced data.
 
 A hunt (a series of runs) tracks which kinds of fault took effect in any of its runs. So it may allow a single run with
 back-to-back faults to skip some kinds. A warning then names the skipped faults.
@@ -102,6 +103,12 @@ def coverage(history: History) -> Verdict:
     else:
         vacuous += no_effect
     vacuous += _without_operations(calls, faults)
+    if losses := history.facts.get("ignored_losses"):
+        reasons = vacuous if losses["may_be_needed"] else warnings
+        reasons.append(
+            f"the schedule has lose_unsynced in {count(len(losses['steps']), 'fault')}, but killing a real process"
+            " loses no written data; use power-off for that loss, or set the option to false"
+        )
 
     warnings += untested_actions(faults)
     if has_background_actions:

@@ -146,6 +146,7 @@ class Supervised(HasDisks):
         return await self._ask("resume", names=list(nodes))
 
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
+        """Send SIGKILL. The kernel keeps what the nodes have written, so only `cut_power` loses unsynced data."""
         return await self._ask("kill", names=list(nodes))
 
     async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:

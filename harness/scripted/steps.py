@@ -22,7 +22,14 @@ _AIMED_TARGETS = ("all", "all-isolated", "one", "errors")
 # {an option: the mode that a script means if it gives that option}; the first one decides
 _IMPLIED_MODES = {"period_ms": "strobe-one", "jump_ms": "jump-one", "times": "slow"}
 # Options that are not drawn, so that a script does the same each time.
-_FIXED_OPTIONS = {"extra_ms": 100, "jitter_ms": 0, "every_ms": 0, "torn": False, "of": "one"}
+_FIXED_OPTIONS = {
+    "extra_ms": 100,
+    "jitter_ms": 0,
+    "every_ms": 0,
+    "torn": False,
+    "lose_unsynced": False,
+    "of": "one",
+}
 # Long enough for a schedule to have every target.
 _DRAWN_SCHEDULE_S = 600.0
 

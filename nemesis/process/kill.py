@@ -1,7 +1,7 @@
 """Kills nodes with SIGKILL.
 
 In the simulator, a kill often also discards data that was never synced to disk. Real processes lose such data only in
-a power failure (power_off.py).
+a power failure (power_off.py), so their runs turn `lose_unsynced` off (harness/injection/unsynced.py).
 """
 
 from __future__ import annotations
