@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import importlib.util
 import itertools
 import shlex
 import shutil
@@ -84,8 +83,6 @@ async def run(options: argparse.Namespace) -> Study:
     """Measure what the options ask for. Raises ClusterError."""
     started_s = time.monotonic()
     conditions = Conditions.now()
-    if importlib.util.find_spec("matplotlib") is None:
-        raise ClusterError("the plots need matplotlib; run `make setup`")
     kinds, systems = _systems(options.cluster)
 
     samples = Samples()

@@ -4,11 +4,11 @@ import re
 import shutil
 import subprocess
 import sys
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 
+from crosswind.clusters.orchestrator import object_store
 from crosswind.harness.cli import COMMANDS
 
 pytestmark = pytest.mark.wheel
@@ -18,7 +18,6 @@ HISTORY = Path(__file__).with_name("histories") / "register-valid.edn"
 NEEDS = {
     "checkers.kernels.compiler": "numba",
     **{f"clusters.proxies.tls.{it}": "trustme" for it in ("authority", "decryptor", "tap")},
-    "reports.page.plots": "matplotlib",
 }
 _IMPORT_ALL = """
 import importlib, pathlib, crosswind
@@ -44,14 +43,14 @@ WORK = {
     "report": [("--no-browser {failed}", 0, "report.html")],
     "judge": [(f"{HISTORY.name} --model register", 0, "yes"), ("{failed}", 1, "no")],
     "shrink": [("{failed} --test test_shrunk.py", 0, "test_shrunk.py")],
-    "plot": [("{failed}", *((0, ".png") if find_spec("matplotlib") else (64, "pip install")))],
+    "plot": [("{failed}", 0, ".png")],
     "fault": [("pause --process {pid} --for 0.2s", 0, "resumed")],
     "disk": [("mount data", 0, "can lose power"), ("off data", 0, ""), ("unmount data", 0, "")],
     "shell": [("--system=mydb.py -- cat /etc/hosts", 0, "node-1")],
-    # A cluster needs the extra s3, so without it the command can only say that. tests/harness/by_hand runs one.
+    # A cluster needs an object store. Without one, the command can only say that. tests/harness/by_hand runs one.
     "cluster": [
         ("status --cluster data", 64, "crosswind cluster up"),
-        *([] if find_spec("boto3") else [("up --cluster new", 64, "pip install")]),
+        *([] if object_store.is_usable() else [("up --cluster new", 64, "pip install")]),
     ],
     "sweep": [("--seeds 3 --seed 1", 0, "3 ")],
     "replay": [("{failed}", 1, "same")],

@@ -58,10 +58,8 @@ class Engine:
     """A Docker client. Its methods raise a one-line ClusterError if the engine does not answer or returns an error."""
 
     def __init__(self) -> None:
-        try:
-            import docker  # slow to import, and only this cluster needs it
-        except ImportError:
-            raise ClusterError("this cluster needs the package docker: pip install 'docker>=7.2'") from None
+        import docker  # slow to import, and only this cluster needs it
+
         where = os.environ.get("DOCKER_HOST", "unix:///var/run/docker.sock")
         try:
             self._client: DockerClient = docker.from_env(timeout=TIMEOUT_S)

@@ -152,11 +152,9 @@ class ClusterClient:
 
     def store(self) -> S3Client:
         """Return a boto3 client for the cluster's object store. The bucket is `location.store.bucket`."""
-        try:
-            import boto3
-            from botocore.config import Config
-        except ImportError:
-            raise ClusterError("the object store needs a client library: pip install boto3") from None
+        import boto3
+        from botocore.config import Config
+
         access = self.location.store
         return boto3.client(
             "s3",

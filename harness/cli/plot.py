@@ -22,13 +22,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Write the pictures and print their paths. Raises RecordError, OptionError."""
+    from crosswind.reports.page.plots import draw  # slow to import
+
     saved_run = skim(options.run)
-    try:
-        from crosswind.reports.page.plots import draw
-    except ImportError as error:
-        raise OptionError(
-            f"{error.name} is missing; install it with: pip install matplotlib networkx"
-        ) from None
     folder = options.into or options.run
     try:
         folder.mkdir(parents=True, exist_ok=True)

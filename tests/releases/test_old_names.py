@@ -17,7 +17,7 @@ from tests.releases.promised import words
 
 HISTORY = Path(__file__).parent.parent / "histories" / "register-valid.edn"
 # {a module: the extra that it imports}. The wheel is tested without the extras.
-NEEDS = {"checkers.compiler": "numba", "reports.plots": "matplotlib"}
+NEEDS = {"checkers.compiler": "numba"}
 
 
 @pytest.fixture
@@ -101,7 +101,7 @@ def test_python_m_runs_a_moved_module(tmp_path, monkeypatch):
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/absent")
     command = [sys.executable, "-m", "crosswind.clusters.leftovers"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert ("no Docker engine answers" if find_spec("docker") else "needs the package docker") in done.stderr
+    assert "no Docker engine answers" in done.stderr
 
 
 def test_sweep_accepts_compiled(capsys):

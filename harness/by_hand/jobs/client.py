@@ -7,7 +7,6 @@ import os
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from functools import cached_property
-from importlib.util import find_spec
 from typing import Any, Protocol, TypeVar
 
 from crosswind.clusters.errors import ClusterError
@@ -159,8 +158,6 @@ class Jobs:
 
     @cached_property
     def _bucket(self) -> S3Bucket:
-        if find_spec("boto3") is None:
-            raise ClusterError("the object store needs a client library: pip install boto3")
         store = self._store
         return S3Bucket(store.url, store.bucket, Credentials(store.access_key, store.secret_key))
 

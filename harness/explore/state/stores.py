@@ -62,7 +62,7 @@ _DRIVERS = {
     "mongodb": (MongoDB, "pymongo", "MongoDB needs the driver of the extra `mongodb`: pip install pymongo"),
 }
 # {a kind of store: its driver}. If the driver is missing, the store is reported as a gap.
-_OPTIONAL_DRIVERS = {"s3": "boto3", "rabbitmq": "pika"}
+_OPTIONAL_DRIVERS = {"rabbitmq": "pika"}
 
 
 @dataclass(frozen=True, eq=False)

@@ -28,11 +28,3 @@ def test_an_installed_package_says_that_the_docker_cluster_needs_a_checkout(
     monkeypatch.setattr(compose, "FILE", tmp_path / "docker-compose.yml")
     with pytest.raises(ClusterError, match=r"run this from a checkout of Crosswind$"):
         DockerCluster.check()
-
-
-def test_without_the_docker_package_the_error_names_the_command_that_installs_it(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setitem(sys.modules, "docker", None)
-    with pytest.raises(ClusterError, match=r"pip install 'docker>=7\.2'$"):
-        DockerCluster.check()

@@ -1,11 +1,11 @@
 """A real MinIO, with boto3."""
 
+import boto3
 import pytest
 
 import crosswind
 from tests.systems.protocols.test_bugs_by_name import installed
 
-boto3 = pytest.importorskip("boto3")
 pytestmark = [pytest.mark.slow, pytest.mark.systems]
 
 
