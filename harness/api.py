@@ -59,6 +59,7 @@ def run(
     quiet_s: float = 0.0,
     sql_variations: str | None = None,
     round_trip_ms: float | str | None = None,
+    snapshot_entries: int | None = None,
 ) -> Result:
     """Test a system under load and faults, and return the `Result`. Raise `AssertionError` unless the run passes.
 
@@ -101,6 +102,7 @@ def run(
     quiet_s:      how long nothing asks the nodes before the final reads
     sql_variations: how a `SqlClient` varies its statements: "plain", or such as "tables+pauses"; None: by the seed
     round_trip_ms: the distance between the orchestrator's clouds: 100, or "aws-gcp:20+gcp-azure:150"; None: 50
+    snapshot_entries: after how many log entries the orchestrator's nodes take a snapshot; None: 50,000
     """
     # Most keywords are passed to the plan unchanged. `_complete_options` converts the others.
     options = {name: value for name, value in locals().items() if name in _PLAN_FIELDS}

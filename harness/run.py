@@ -14,7 +14,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -41,7 +41,7 @@ from crosswind.nemesis.schedule import FILE, to_json, write
 from crosswind.reports import words
 from crosswind.reports.page.html import render
 from crosswind.reports.page.index import write_index
-from crosswind.reports.passing import conditions
+from crosswind.reports.passing import conditions, situations_of
 from crosswind.reports.secrets import hide_in
 from crosswind.reports.stored import record
 from crosswind.reports.stored.record import (
@@ -74,6 +74,7 @@ class Result:
     crash:      the error that ended it early, if any
     schedule:   the steps of its faults
     conditions: where it ran and under which proven faults, in words
+    situations: how often the orchestrator met each hard situation, such as "a truncated log"
     """
 
     plan: Plan
@@ -86,6 +87,7 @@ class Result:
     crash: str | None = None
     schedule: tuple[Step, ...] = ()
     conditions: str = ""
+    situations: dict[str, int] = field(default_factory=dict)
 
 
 class UnsavedViolationError(RecordError, AssertionError):
@@ -219,6 +221,7 @@ def run_and_report(
         crash=_describe(crash),
         schedule=tuple(run.trial.schedule),
         conditions=conditions(judged_run),
+        situations=situations_of(judged_run),
     )
 
 
@@ -348,6 +351,7 @@ def _judge(run: _RunInProgress, crash: BaseException | None) -> tuple[Run, dict[
     judged_run = replace(saved_run, verdicts=tuple(verdicts))
     with run.saving():
         directory.write_results(verdicts)
+        directory.write_situations(situations_of(judged_run))
         directory.write_report(render(judged_run))
     return judged_run, figures(saved_run.history)
 
@@ -391,6 +395,7 @@ class _RunInProgress:
         self.directory = directory
         self._clock = system_under_test(plan).clock(plan)
         self.trial = Trial(plan, self._clock, self._on_progress, schedule)
+        self._has_given_schedule = schedule is not None
         self._show = show
         self.save_error: Exception | None = None  # The first error that occurred while the run was saved.
         # The follower judges the history while it is being written.
@@ -516,9 +521,14 @@ class _RunInProgress:
         """Return the command that repeats the run.
 
         For crash points and back-to-back faults it names the saved schedule, since the seed does not determine them.
+        Nor does the seed determine a simulated run that was shrunk.
         """
         trial = self.trial
         plan = self.trial.plan
+        if self._clock.virtual and self._has_given_schedule:
+            from crosswind.harness.simulation import replay_command
+
+            return replay_command(self.directory.path)
         is_adaptive = plan.back_to_back or trial.facts.get("crash_points")
         if is_adaptive and trial.schedule and plan.loadable and plan.schedule is None:
             return plan.command_with(os.path.relpath(self.directory.path))

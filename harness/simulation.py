@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import shlex
 import signal
 import threading
 from collections.abc import Iterator, Sequence
@@ -53,13 +55,18 @@ def tuning(plan: Plan, schedule: Sequence[Step] | None = None, *, inside: bool =
     schedule: the run's faults. If None, the plan's schedule is used
     """
     if "swarm" not in plan.nemeses:
-        return Tuning(Knobs(), inside=inside)
+        return Tuning(_with_options(Knobs(), plan), inside=inside)
     steps = schedule_of(plan) if schedule is None else schedule
     knobs = drawn(plan.seed, sites.control_plane(plan.nodes))
     if any(step.nemesis in OF_DISKS for step in steps):
         knobs = replace(knobs, shell=True)
     has_workers = _has_worker_faults(plan) or plan.has_jobs or plan.seed % WORKERS_EVERY == 0
-    return Tuning(knobs, workers=has_workers, inside=inside)
+    return Tuning(_with_options(knobs, plan), workers=has_workers, inside=inside)
+
+
+def _with_options(knobs: Knobs, plan: Plan) -> Knobs:
+    """Override the settings for which the plan has a value."""
+    return replace(knobs, snapshot_entries=plan.snapshot_entries or knobs.snapshot_entries)
 
 
 def _has_worker_faults(plan: Plan) -> bool:
@@ -136,6 +143,11 @@ def _endless_loops_ended(cluster: SimCluster) -> Iterator[None]:
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, previous_handler)
+
+
+def replay_command(directory: Path) -> str:
+    """Return the command that repeats a stored run step by step, even if its seed alone would give another run."""
+    return shlex.join(["crosswind", "replay", os.path.relpath(directory)])
 
 
 def facts(cluster: SimCluster, tuned: Tuning) -> RunFacts:

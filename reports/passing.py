@@ -10,7 +10,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from crosswind.checkers.history import History
+from crosswind.checkers.history import History, HistoryError
+from crosswind.checkers.raft.situations import Situations, situations
 from crosswind.checkers.runs.coverage import NAME as COVERAGE
 from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.checkers.words import count
@@ -84,6 +85,23 @@ def conditions(run: Run) -> str:
         parts.append(f"with round trips of {plan['round_trip_ms']} ms between clouds")
     parts.append(_faults(run.history))
     return words.visible(", ".join(parts))
+
+
+def situations_of(run: Run) -> Situations:
+    """Count the hard situations of a stored run. A damaged run has none; its verdict names the damage."""
+    try:
+        return situations(run.history, run.verdicts or ())
+    except HistoryError:
+        return {}
+
+
+def describe_situations(counts: Mapping[str, int]) -> dict[str, str]:
+    """Return {heading: text} for the situations that occurred, and for those that did not, if there are any."""
+    texts = {
+        "Occurred": ", ".join(f"{name} ({times:,})" for name, times in counts.items() if times),
+        "Did not occur": ", ".join(name for name, times in counts.items() if not times),
+    }
+    return {heading: words.visible(text) for heading, text in texts.items() if text}
 
 
 def _faults(history: History) -> str:

@@ -99,7 +99,7 @@ LAYERS = {
         "adapters": _ONE_RUN,
         "": _ONE_RUN,
         "search": _ONE_RUN,
-        "plugin": _ONE_RUN,
+        "plugin": (*_ONE_RUN, "search"),
         "scripted": _ONE_RUN,
         "explore": (*_ONE_RUN, "scripted"),
         "hunt": (*_ONE_RUN, "search"),

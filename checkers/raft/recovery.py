@@ -335,6 +335,10 @@ class _Followers:
             for event in events.stream(self._history, node):
                 if event["event"] == "apply" and event["index"] not in times:
                     times[event["index"]] = event["time_ns"]
+                elif event["event"] == "snapshot" and event["restored"]:
+                    # A snapshot brings the effects of all earlier entries at once.
+                    for index in range(max(times, default=0) + 1, event["index"] + 1):
+                        times[index] = event["time_ns"]
         return times_by_node
 
     def _judge(self, event: Event, node: str, applied: dict[int, int]) -> bool:

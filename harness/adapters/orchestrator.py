@@ -39,10 +39,8 @@ from crosswind.workloads import WORKLOADS
 from crosswind.workloads.jobs import Jobs
 from crosswind.workloads.workload import Workload
 
-# What `pytest -m nemesis` runs besides every default workload under every default nemesis.
+# Only older programs read this. harness/plugin/matrix.py has the default runs.
 DEFAULT_EXTRAS = (("append", ("workers",)),)
-# It adds this run only where an object store is installed, so that the command works without any extra.
-DEFAULT_RUN_OF_JOBS = ("jobs", ("kill", "kill:worker"))
 LEADER_DEADLINE_S = 15.0
 WORKERS_DEADLINE_S = 20.0
 FINAL_READS_DEADLINE_S = 20.0
@@ -87,22 +85,13 @@ class Orchestrator(System[Clouds]):
         return plan.cluster
 
     def supports(self, plan: Plan) -> str:
-        line = f"cluster {plan.cluster} supports {', '.join(supported(plan.cluster))}"
-        if not object_store.is_usable():
-            line += "; the default runs leave out the workload jobs until you install the extra s3"
-        return line
+        return f"cluster {plan.cluster} supports {', '.join(supported(plan.cluster))}"
 
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
     ) -> list[tuple[str, tuple[str, ...]]]:
         default_nemeses = [(name,) for name in DEFAULT_NEMESES if NEMESES[name].min_nodes <= nodes]
-        runs = list(itertools.product(workloads or DEFAULT_WORKLOADS, nemeses or default_nemeses))
-        if workloads or nemeses:
-            return runs
-        runs += DEFAULT_EXTRAS
-        if object_store.is_usable():
-            runs.append(DEFAULT_RUN_OF_JOBS)
-        return runs
+        return list(itertools.product(workloads or DEFAULT_WORKLOADS, nemeses or default_nemeses))
 
     def roles(self, plan: Plan) -> Mapping[str, str]:
         known("cluster", plan.cluster, CLUSTERS)
@@ -179,6 +168,8 @@ class Orchestrator(System[Clouds]):
             options["disks"] = True
         if plan.has_jobs:
             options["jobs"] = True
+        if plan.snapshot_entries is not None:
+            options["env"] = {"RAFT_SNAPSHOT_ENTRIES": str(plan.snapshot_entries)}
         return CLUSTERS[plan.cluster](
             plan.seed,
             nodes=plan.nodes,

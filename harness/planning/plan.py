@@ -52,6 +52,8 @@ _USER_SYSTEM = ("crosswind.harness.adapters.system", "UserSystem")
 _SYSTEM_CACHE: dict[tuple[str, Path], dict[str, Any]] = {}
 
 SIMULATOR = "simulator"
+# A fault that needs one of these puts the files of real nodes on disks that can lose power.
+DISK_CAPABILITIES = frozenset({"power", "disk", "disk-files"})
 # How long a run goes on after the last step of a schedule from a file.
 LAST_S = 0.5
 # A run's id names at most this many faults or workloads.
@@ -111,6 +113,7 @@ class Plan:
     background_maintenance: bool = field(default=False, kw_only=True)
     sql_variations: str | None = field(default=None, kw_only=True)
     round_trip_ms: str | None = field(default=None, kw_only=True)
+    snapshot_entries: int | None = field(default=None, kw_only=True)
     budget: TimeBudget | None = field(default=None, kw_only=True, compare=False, repr=False)
     after_slow_start: Plan | None = field(default=None, kw_only=True, compare=False, repr=False)
 
@@ -152,6 +155,7 @@ class Plan:
         self._check_background_maintenance()
         self._check_sql_variations()
         self._check_round_trip()
+        self._check_snapshot_entries()
         self._check_shape()
         self._check_shared_run()
         self._check_orchestrator_options()
@@ -352,6 +356,19 @@ class Plan:
         except ValueError as error:
             raise PlanError(f"{option}: {error}") from None
 
+    def _check_snapshot_entries(self) -> None:
+        if self.snapshot_entries is None:
+            return
+        option = f"--snapshot-entries={self.snapshot_entries}"
+        if self.system != ORCHESTRATOR:
+            raise PlanError.about(option, "only the orchestrator has this option; leave it out")
+        if self.attach:
+            raise PlanError.about(
+                f"--attach {option}", "a running cluster keeps its settings; leave out one of the two flags"
+            )
+        if not (isinstance(self.snapshot_entries, int) and 1 <= self.snapshot_entries <= 10_000_000):
+            raise PlanError.about(option, "expected a whole number from 1 to 10000000")
+
     def _check_shape(self) -> None:
         """Check the options for keys, value sizes and the quiet time, if they differ from their defaults."""
         for name, number_type, minimum, maximum in (
@@ -466,12 +483,13 @@ class Plan:
     @property
     def id(self) -> str:
         """Return the run's id, such as append-partition-local-s7. Options with unusual values are appended."""
-        parts = [
-            _join_for_id(list(map(name_of, self.workloads))),
-            _join_for_id(self.turn_words),
-            self.subject.where(self),
-            f"s{self.seed}",
-        ]
+        workloads = _join_for_id(list(map(name_of, self.workloads)))
+        return f"{workloads}-{_join_for_id(self.turn_words)}-{self.variant}"
+
+    @property
+    def variant(self) -> str:
+        """Return the end of the run's id, which follows its workload and its faults, such as local-s7."""
+        parts = [self.subject.where(self), f"s{self.seed}"]
         if self.nodes != NODES:
             parts.append(f"n{self.nodes}")
         if self.round_trip_ms is not None:
@@ -534,7 +552,7 @@ class Plan:
     @property
     def needs_disks(self) -> bool:
         """Return whether the nodes' files must be on disks that can lose power and fail."""
-        return self.cluster != SIMULATOR and bool(self.needs & {"power", "disk", "disk-files"})
+        return self.cluster != SIMULATOR and bool(self.needs & DISK_CAPABILITIES)
 
     @property
     def loadable(self) -> bool:

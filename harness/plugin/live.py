@@ -66,8 +66,11 @@ class Publisher:
         self._path = folder / f"{os.getpid()}.txt"
 
     def show(self, progress: Progress) -> None:
+        self.write(describe(progress))
+
+    def write(self, line: str) -> None:
         draft = self._path.with_suffix(".new")
-        draft.write_text(describe(progress), encoding="utf-8")
+        draft.write_text(line, encoding="utf-8")
         draft.replace(self._path)
 
     def clear(self) -> None:

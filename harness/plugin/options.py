@@ -17,6 +17,7 @@ import pytest
 from crosswind.harness.defaults import (
     AUTO_RATE,
     CONCURRENCY,
+    DEFAULT_WORKLOADS,
     FLAGS,
     MAX_RATE,
     NODES,
@@ -30,6 +31,7 @@ from crosswind.system import ORCHESTRATOR, SYSTEMS
 
 if TYPE_CHECKING:
     from crosswind.harness.planning.plan import Plan
+    from crosswind.harness.plugin.selection import Selection
 
 # This flag only asks for runs. `crosswind run` cannot use `-m nemesis` for that, which may be a project's own marker.
 RUNS_FLAG = "--crosswind-runs"
@@ -42,7 +44,7 @@ GROUPS = {
     "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION sql-variations=NAMES client-processes",
     "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS",
     "where the nodes run": "network=KIND ssh=MACHINES leave-running",
-    "only for the included orchestrator": "cluster=KIND round-trip-ms=MS attach mutant=NAME",
+    "only for the included orchestrator": "cluster=KIND round-trip-ms=MS snapshot-entries attach mutant=NAME",
 }
 _ENTRIES = [entry for group in GROUPS.values() for entry in group.split()]
 _METAVARS = dict(entry.split("=") for entry in _ENTRIES if "=" in entry)
@@ -172,6 +174,7 @@ OPTIONS = (
         True,
         "the distance between the clouds (default 50), or for each pair: aws-gcp:20+aws-azure:80+gcp-azure:150",
     ),
+    Option("snapshot-entries", _INT, True, "nodes take a snapshot after so many log entries (default 50000)"),
     Option("seed", _INT, True, "decides every random choice (default: drawn, and printed)"),
     Option(
         "time-limit",
@@ -292,6 +295,11 @@ def given(config: pytest.Config) -> bool:
 
 def plans(config: pytest.Config, default_seed: int) -> list[Plan]:
     """Return the runs asked for, in a fixed order. Raises pytest.UsageError for a plan that cannot run."""
+    return selection(config, default_seed).plans
+
+
+def selection(config: pytest.Config, default_seed: int) -> Selection:
+    """Return the runs and the sweeps asked for. Raises pytest.UsageError for a plan that cannot run."""
     try:
         return _all_combinations(_all_values(config, default_seed))
     except PlanError as error:
@@ -318,16 +326,21 @@ def _all_values(config: pytest.Config, default_seed: int) -> dict[str, list[Any]
     return values
 
 
-def _all_combinations(values: dict[str, list[Any]]) -> list[Plan]:
-    """Return a plan for each combination of the options' values. Raises PlanError."""
+def _all_combinations(values: dict[str, list[Any]]) -> Selection:
+    """Return the tests for each combination of the options' values. Raises PlanError."""
     from crosswind.harness.planning.plan import Plan, subject
     from crosswind.harness.planning.shapes import names_in
+    from crosswind.harness.plugin.selection import Selection
 
     # List (system, workload, nemeses) for each run. The default faults must suit even the smallest number of nodes.
     min_nodes = min(values["nodes"] or [NODES])
     runs = []
     all_workloads: list[str] = []
-    for system in values["system"] or [ORCHESTRATOR]:
+    systems = values["system"] or [ORCHESTRATOR]
+    wants_matrix = ORCHESTRATOR in systems and not values["workload"] and not values["nemesis"]
+    if wants_matrix:
+        systems = [system for system in systems if system != ORCHESTRATOR]
+    for system in systems:
         for workload, nemeses in subject(system).usual_runs(values["workload"], values["nemesis"], min_nodes):
             runs.append((system, workload, nemeses))
             all_workloads += names_in(workload)
@@ -340,13 +353,18 @@ def _all_combinations(values: dict[str, list[Any]]) -> list[Plan]:
     }
     checks = tuple(values["check"])
 
-    all_plans = []
+    chosen = Selection(seeds=values["seed"])
     for combination in itertools.product(*field_values.values()):
         fields = dict(zip(field_values, combination, strict=True))
+        if wants_matrix:
+            from crosswind.harness.plugin.matrix import add_matrix  # It imports gRPC.
+
+            add_matrix(chosen, _applicable(fields, DEFAULT_WORKLOADS, all_workloads) | {"checks": checks})
         for system, workload, nemeses in runs:
             run_fields = _applicable(fields, names_in(workload), all_workloads)
-            all_plans.append(Plan(workload, nemeses, system=system, checks=checks, **run_fields))
-    return list(dict.fromkeys(all_plans))
+            chosen.plans.append(Plan(workload, nemeses, system=system, checks=checks, **run_fields))
+    chosen.plans = list(dict.fromkeys(chosen.plans))
+    return chosen
 
 
 def _applicable(

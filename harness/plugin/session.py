@@ -4,42 +4,38 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
-import traceback
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, TextIO
+from typing import TYPE_CHECKING, Any, TextIO, TypeVar
 
 import pytest
 
-from crosswind._bugs import EXIT_INTERNAL, InternalError
+from crosswind._bugs import EXIT_INTERNAL
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import temporary
-from crosswind.harness.blame import internal_errors_named
 from crosswind.harness.defaults import MARK, draw_seed
-from crosswind.harness.errors import PlanError, RehearsalError
+from crosswind.harness.errors import PlanError
 from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.log import VERBOSITY_VARIABLE, shown_on
 from crosswind.harness.planning.plan import Plan
+from crosswind.harness.plugin.items import INTERNAL, ROW, Item, RunItem
 from crosswind.harness.plugin.last_failed import failed_before, remember_failed
-from crosswind.harness.plugin.live import Board, Publisher
-from crosswind.harness.plugin.options import given, plans
-from crosswind.harness.run import RUNS, Result, run_plan
-from crosswind.reports.passing import guarantees
+from crosswind.harness.plugin.live import Board
+from crosswind.harness.plugin.options import given, selection
+from crosswind.harness.plugin.selection import Selection
 from crosswind.reports.secrets import hide
-from crosswind.reports.stored.record import LATEST, RecordError
-from crosswind.reports.terminal.passes import legend, what_held
-from crosswind.reports.terminal.text import failure, mapping_lines, run_table
+from crosswind.reports.terminal.passes import legend, what_held, what_occurred
+from crosswind.reports.terminal.text import run_table
 from crosswind.reports.words import visible
-from crosswind.workloads.answers import ShapeError
+
+if TYPE_CHECKING:
+    from crosswind.harness.search.short_sweep import ShortSweep
+
+Test = TypeVar("Test", Plan, "ShortSweep")
 
 # The first part of a run's node id, where other tests have their file.
 NODE = "crosswind"
-# The property of a test report that holds the run's row in the summary table.
-_ROW = "crosswind"
-# The property of a run that an error inside Crosswind has ended.
-_INTERNAL = "crosswind-internal-error"
 
 
 class RunSession:
@@ -56,7 +52,10 @@ class RunSession:
         self._seed: int = self._worker_input["crosswind_seed"] if self._worker_input else draw_seed()
         # If neither a flag nor the marker has asked for runs, `--lf` has.
         self._repeats_failed_runs = not given(config) and config.option.markexpr != MARK
-        self.plans = self._plans()
+        self._selection = self._selected()
+        self.plans = self._selection.plans
+        self._runs = _named(self.plans)
+        self._sweeps = _named(self._selection.sweeps)
         if self._worker_input is None:
             _check_clusters(self.plans)
 
@@ -65,7 +64,7 @@ class RunSession:
         )
         # A run that failed in the last session stays on the list for `--lf` until it has passed.
         self._failed_plans = {
-            name: plan for name, plan in self._named_plans() if plan.to_json() in failed_before(config)
+            name: plan for name, plan in self._runs.items() if plan.to_json() in failed_before(config)
         }
         self._terminal: _Terminal | None = None
         self._has_internal_error = self._has_violation = False
@@ -85,13 +84,14 @@ class RunSession:
         if verbosity.isdecimal() and int(verbosity) > 0:
             resources.enter_context(shown_on(terminal, int(verbosity)))
 
-    def _plans(self) -> list[Plan]:
+    def _selected(self) -> Selection:
         if not self._repeats_failed_runs:
-            return plans(self._config, self._seed)
+            return selection(self._config, self._seed)
         try:
-            return [Plan.from_json(plan) for plan in failed_before(self._config)]
+            plans = [Plan.from_json(plan) for plan in failed_before(self._config)]
         except (ValueError, TypeError):  # written by another version
-            return []
+            plans = []
+        return Selection([plan.seed for plan in plans], plans=plans)
 
     def _select(self) -> None:
         """Leave the project's own tests out, unless their files were named or `--lf` repeats some of them."""
@@ -107,16 +107,14 @@ class RunSession:
         if not project_tests:
             config.args = []
 
-    def _named_plans(self) -> list[tuple[str, Plan]]:
-        """Return the plans, each with a name that is unique in this pytest session."""
-        id_counts: Counter[str] = Counter()
-        named_plans = []
-        for plan in self.plans:
-            id_counts[plan.id] += 1
-            named_plans.append(
-                (plan.id if id_counts[plan.id] == 1 else f"{plan.id}-{id_counts[plan.id]}", plan)
-            )
-        return named_plans
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_xdist_make_scheduler(self, config: pytest.Config, log: Any) -> Any:
+        """Deal the tests out one by one. By default, one worker would get both sweeps, and begin the second late."""
+        if not self._sweeps or config.getoption("dist") not in ("load", "worksteal"):
+            return None
+        from xdist.scheduler import LoadGroupScheduling
+
+        return LoadGroupScheduling(config, log)
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node: Any) -> None:
@@ -125,20 +123,28 @@ class RunSession:
         node.workerinput["crosswind_live"] = str(self._progress_folder)
 
     def pytest_report_header(self) -> list[str]:
-        seeds = dict.fromkeys(str(plan.seed) for plan in self.plans)
+        seeds = dict.fromkeys(map(str, self._selection.seeds))
         supports = dict.fromkeys(plan.subject.supports(plan) for plan in self.plans)
         return [f"crosswind: seed {', '.join(seeds)}; {'; '.join(supports)}"]
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_modifyitems(self, session: pytest.Session, items: list[pytest.Item]) -> None:
-        for name, plan in self._named_plans():
-            node = f"{NODE}::{name}"
-            item = RunItem.from_parent(session, name=name, nodeid=node, plan=plan, live=self._progress_folder)
+        def add(kind: type[Item], name: str, **test: object) -> None:
+            item = kind.from_parent(
+                session, name=name, nodeid=f"{NODE}::{name}", live=self._progress_folder, **test
+            )
             item.add_marker(MARK)
             items.append(item)
+
+        for name, sweep in self._sweeps.items():
+            from crosswind.harness.plugin.sweep_item import SweepItem  # It imports gRPC.
+
+            add(SweepItem, name, sweep=sweep)
+        for name, plan in self._runs.items():
+            add(RunItem, name, plan=plan)
         reporter = self._config.pluginmanager.get_plugin("terminalreporter")
         if reporter is not None:
-            reporter._numcollected += len(self.plans)  # for its line "collected 9 items"
+            reporter._numcollected += len(self._sweeps) + len(self._runs)  # for its line "collected 9 items"
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
@@ -151,14 +157,24 @@ class RunSession:
         if self._terminal is not None:
             self._terminal.clear()
         properties: dict[str, Any] = dict(report.user_properties)
-        self._has_internal_error |= _INTERNAL in properties
-        self._has_violation |= properties.get(_ROW, {}).get("verdict") == "no"
+        self._has_internal_error |= INTERNAL in properties
+        self._has_violation |= properties.get(ROW, {}).get("verdict") == "no"
         name = report.nodeid.removeprefix(f"{NODE}::")
         is_run = name != report.nodeid
         if report.when == "call" and is_run:
             self._failed_plans.pop(name, None)
             if report.failed:
-                self._failed_plans[name] = dict(self._named_plans())[name]
+                self._failed_plans[name] = self._plan_to_repeat(name, properties.get(ROW, {}))
+            if report.failed and name in self._sweeps and self._terminal is not None:
+                # pytest shows failures only at its end, which is a minute away.
+                self._terminal.announce(f"{name}: {report.longreprtext.splitlines()[0]}")
+
+    def _plan_to_repeat(self, name: str, row: dict[str, Any]) -> Plan:
+        """Return the run with which `--lf` repeats a failed test."""
+        if name in self._runs:
+            return self._runs[name]
+        plans = self._sweeps[name].plans
+        return next((plan for plan in plans if plan.seed == row.get("failed_seed")), plans[0])
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
@@ -196,9 +212,24 @@ class RunSession:
         width = terminalreporter._tw.fullwidth
         for line in (run_table(rows, width), *legend(rows, width), *what_held(rows, width)):
             terminalreporter.write_line(line)
+        for line in what_occurred(rows, width):
+            terminalreporter.write_line(line)
+        for reason in dict.fromkeys(self._selection.left_out):
+            terminalreporter.write_line(f"Left out {visible(reason)}")
         for row in rows:
             for warning in row["warnings"]:
                 terminalreporter.write_line(f"warning: {row['run']}: {visible(warning)}")
+
+
+def _named(tests: Sequence[Test]) -> dict[str, Test]:
+    """Give each plan or sweep a name that is unique in this pytest session."""
+    id_counts: Counter[str] = Counter()
+    named_tests = {}
+    for test in tests:
+        id_counts[test.id] += 1
+        name = test.id if id_counts[test.id] == 1 else f"{test.id}-{id_counts[test.id]}"
+        named_tests[name] = test
+    return named_tests
 
 
 def _rows_of(terminalreporter: Any) -> list[dict[str, Any]]:
@@ -207,7 +238,7 @@ def _rows_of(terminalreporter: Any) -> list[dict[str, Any]]:
     for reports in terminalreporter.stats.values():
         for report in reports:
             if getattr(report, "when", None) == "call":
-                rows += [value for key, value in report.user_properties if key == _ROW]
+                rows += [value for key, value in report.user_properties if key == ROW]
     return rows
 
 
@@ -235,93 +266,6 @@ def _check_clusters(all_plans: Sequence[Plan]) -> None:
         raise pytest.UsageError(hide(str(error))) from None
 
 
-class RunItem(pytest.Item):
-    """One run as a pytest test. It passes only if the verdict is yes."""
-
-    def __init__(self, *, plan: Plan, live: Path, **others: Any) -> None:
-        super().__init__(**others)
-        self._plan = plan
-        self._publisher = Publisher(live)
-        self._error: Exception | None = None  # An error that the user's code has raised.
-
-    def runtest(self) -> None:
-        """Run the plan, store its row for the summary table, and fail the test unless the run passes."""
-        __tracebackhide__ = True
-        root = self.config.rootpath
-        try:
-            result = run_plan(self._plan, root / RUNS, self._publisher.show)
-            with internal_errors_named():
-                row = _row(result, root)
-                failure_report = None if result.validity.value == "yes" else failure(result.directory)
-        except InternalError as error:
-            self.user_properties.append((_INTERNAL, str(error)))
-            raise pytest.fail.Exception(f"crosswind: {error}", pytrace=False) from None
-        except (ClusterError, RecordError, RehearsalError, ShapeError) as error:
-            message = "\n".join([str(error), *getattr(error, "__notes__", ())])
-            raise pytest.fail.Exception(hide(message), pytrace=False) from None
-        except KeyboardInterrupt:
-            report = RUNS / LATEST / "report.html"
-            pytest.exit(f"interrupted; the report so far: {report}", pytest.ExitCode.INTERRUPTED)
-        except Exception as error:
-            # Any other error has ended the run of a user's system early. That run is already saved.
-            self._error = error
-            raise pytest.fail.Exception(hide(_format_user_error(error)), pytrace=False) from None
-        finally:
-            self._publisher.clear()
-        self.user_properties.append((_ROW, row))
-        if failure_report:
-            pytest.fail(failure_report, pytrace=False)
-
-    def add_report_section(self, when: str, key: str, content: str) -> None:
-        """Discard the output that pytest captured.
-
-        The logs are in the run directory, and the failure report should end with the command that repeats the run.
-        """
-
-    def repr_failure(self, excinfo: Any, style: Any = None) -> Any:
-        """Return the failure report, with a short message that starts with the broken rule or the user's error.
-
-        pytest's short summary shows only the start of this message, on one narrow line per test.
-        """
-        representation: Any = super().repr_failure(excinfo, style)
-        short_summary = getattr(representation, "reprcrash", None)
-        if isinstance(excinfo.value, pytest.fail.Exception) and short_summary is not None:
-            if self._error:
-                short_summary.message = hide(repr(self._error))
-            else:  # Remove the leading outcome, such as "FAIL".
-                short_summary.message = re.sub(r"^[A-Z]+  ", "", str(excinfo.value))
-        return representation
-
-    def reportinfo(self) -> tuple[Path, None, str]:
-        return self.path, None, self.name
-
-
-def _format_user_error(error: Exception) -> str:
-    """Return an error with its traceback, without the frames that lead to the user's code."""
-    frame = error.__traceback__
-    while frame is not None and "__tracebackhide__" in frame.tb_frame.f_locals:
-        frame = frame.tb_next
-    return "".join(traceback.format_exception(error.with_traceback(frame))).rstrip()
-
-
-def _row(result: Result, root: Path) -> dict[str, Any]:
-    report = result.directory / "report.html"
-    return {
-        "run": result.plan.id,
-        "network": f"ssh ({result.plan.ssh})" if result.plan.ssh else result.plan.network,
-        "local_store": result.plan.needs_store and result.plan.cluster == "local",
-        "verdict": result.validity.value,
-        "warnings": [warning for verdict in result.verdicts for warning in verdict.named_warnings],
-        "mapping": mapping_lines(result.verdicts),
-        "conditions": result.conditions,
-        "guarantees": [list(guarantee) for guarantee in guarantees(result.verdicts)],
-        **result.counts,
-        "leader_changes": result.leader_changes,
-        "duration_s": result.duration_s,
-        "report": str(report.relative_to(root) if report.is_relative_to(root) else report),
-    }
-
-
 class _Terminal:
     """Prevents the progress line from mixing with pytest's own output."""
 
@@ -333,6 +277,9 @@ class _Terminal:
     def clear(self) -> None:
         if self._board.clear():
             self._reporter.currentfspath = None  # This makes pytest write the file's name again.
+
+    def announce(self, line: str) -> None:
+        self._reporter.write_line(f"\n{line}", red=True)
 
     def close(self) -> None:
         self._board.close()

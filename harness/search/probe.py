@@ -6,7 +6,7 @@ import contextlib
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import cast
 
@@ -15,17 +15,21 @@ from crosswind.checkers.history import NEMESIS, History
 from crosswind.checkers.jobs.verdict import jobs
 from crosswind.checkers.linearizability import linearizability
 from crosswind.checkers.raft.invariants import NAME as INVARIANTS
+from crosswind.checkers.raft.situations import situations
 from crosswind.checkers.raft.watchdog import Watchdog
+from crosswind.checkers.raft.workers import workers
 from crosswind.checkers.runs.calm import still_harmed
-from crosswind.checkers.verdict import Validity, Verdict
+from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.machine.loop import HaltedError, RestlessError, StandstillError, StormError
 from crosswind.clusters.orchestrator.simulation.knobs import Tuning
+from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness import simulation
 from crosswind.harness.adapters.orchestrator import WORKERS_DEADLINE_S
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Progress, Trial
 from crosswind.nemesis.nemesis import Step
+from crosswind.reports.spans import leader_changes
 
 LEAST_OPERATIONS = 5
 
@@ -54,6 +58,8 @@ class Probe:
 
     vacuous: the reason why the run could not have revealed a violation, or "" if it could have
     invoked, ok: the number of invoked operations and of successful operations, by kind of operation
+    situations, figures: the counts of hard situations, and those of a run's table. Both need the nodes' events
+    checkers: those that have judged the run
     """
 
     plan: Plan
@@ -66,6 +72,9 @@ class Probe:
     schedule: tuple[Step, ...]
     invoked: Mapping[str, int]
     ok: Mapping[str, int]
+    situations: Mapping[str, int] = field(default_factory=dict)
+    figures: Mapping[str, int] = field(default_factory=dict)
+    checkers: tuple[str, ...] = ()
 
     @property
     def kinds(self) -> frozenset[str]:
@@ -80,6 +89,7 @@ def probe(
     inside: bool = True,
     to_the_end: bool = False,
     until_s: float | None = None,
+    with_events: bool = False,
 ) -> Probe:
     """Run a plan in the simulator. Raises OutOfTimeError if the run is stopped at `until_s`.
 
@@ -87,6 +97,7 @@ def probe(
     inside: check the nodes at every step, not only the clients' history
     to_the_end: continue after the first violation
     until_s: the wall-clock time (time.time()) at which to stop the run
+    with_events: keep the nodes' event logs in memory, and count the run's situations in them
     """
     began_s = time.process_time()
     clock = VirtualClock()
@@ -101,7 +112,9 @@ def probe(
 
     trial = Trial(plan, clock, stop_if_out_of_time, steps)
     chosen_tuning = tuning or simulation.tuning(plan, steps)
-    cluster = simulation.cluster_of(plan, clock, replace(chosen_tuning, inside=inside), keeps_events=False)
+    cluster = simulation.cluster_of(
+        plan, clock, replace(chosen_tuning, inside=inside), keeps_events=with_events
+    )
     # With `inside`, the cluster has a Watchdog, which checks Raft's invariants at each step of the simulation.
     watchdog = cluster.watching
     if isinstance(watchdog, Watchdog) and not to_the_end:
@@ -126,14 +139,17 @@ def probe(
     # A violation counts even if the time ran out. But an abandoned run has no complete history to judge.
     if out_of_time and not findings:
         raise OutOfTimeError
+    history = _history(trial, cluster)
+    verdicts = []
     if not trial.abandoned:
-        findings += _client_findings(trial)
+        verdicts = _judge(plan, history)
+        findings += _client_findings(trial, verdicts)
 
     ops = trial.recorder.ops
     return Probe(
         plan=plan,
         findings=tuple(findings),
-        vacuous="" if findings else _why_vacuous(trial),
+        vacuous="" if findings else _why_vacuous(trial, verdicts),
         trace_hash=cluster.trace_hash,
         simulated_s=clock.now_ns() / 1e9,
         cpu_s=time.process_time() - began_s,
@@ -141,6 +157,9 @@ def probe(
         schedule=tuple(trial.schedule),
         invoked=Counter(op.f for op in ops if op.type == "invoke" and op.process != NEMESIS),
         ok=Counter(op.f for op in ops if op.type == "ok"),
+        situations=situations(history, verdicts),
+        figures=_figures(trial, history) if with_events else {},
+        checkers=(*(verdict.checker for verdict in verdicts), "recovery", *([INVARIANTS] if inside else [])),
     )
 
 
@@ -162,26 +181,44 @@ def _abandon(trial: Trial, clock: VirtualClock) -> None:
     clock.loop.halt()
 
 
-def _client_findings(trial: Trial) -> list[SimulatedViolation]:
-    """Return the violations that clients could see: a failure to recover, or a history that its checker rejects.
+def _history(trial: Trial, cluster: SimCluster) -> History:
+    """Return what the run's directory would hold."""
+    watch = trial.watch
+    return History(
+        ops=trial.recorder.ops,
+        facts=trial.facts,
+        events={node: cluster.peer(node).events for node in cluster.nodes} if cluster.keeps_events else {},
+        observations=watch.observations if watch is not None else (),
+        worker_states=watch.worker_states if watch is not None else (),
+    )
+
+
+def _figures(trial: Trial, history: History) -> dict[str, int]:
+    return {**trial.recorder.outcomes, "leader_changes": leader_changes(history)}
+
+
+def _judge(plan: Plan, history: History) -> list[Verdict]:
+    """Judge what could be seen from outside the nodes."""
+    verdicts = [jobs(history) if plan.has_jobs else linearizability(history)]
+    if any(nemesis.on == "workers" for nemesis in plan.faults().values()):
+        verdicts.append(workers(history))
+    return verdicts
+
+
+def _client_findings(trial: Trial, verdicts: Sequence[Verdict]) -> list[SimulatedViolation]:
+    """Return the violations that clients could see: a failure to recover, or a history that a checker rejects.
 
     If a fault could not be healed, no recovery is expected. The history is checked even then.
     """
-    history = History(ops=trial.recorder.ops, facts=trial.facts)
-    findings = [] if still_harmed(history) else _recovery_findings(trial)
-    verdict = _judge_clients(trial)
-    findings += (
-        SimulatedViolation(verdict.checker, anomaly.kind, anomaly.message, anomaly.time_ns)
-        for anomaly in verdict.anomalies
-    )
-    if verdict.valid is Validity.UNKNOWN:
-        findings.append(SimulatedViolation(verdict.checker, "undecided", verdict.summary))
+    findings = [] if still_harmed(History(facts=trial.facts)) else _recovery_findings(trial)
+    for verdict in verdicts:
+        findings += (
+            SimulatedViolation(verdict.checker, anomaly.kind, anomaly.message, anomaly.time_ns)
+            for anomaly in verdict.anomalies
+        )
+        if verdict.valid is Validity.UNKNOWN:
+            findings.append(SimulatedViolation(verdict.checker, "undecided", verdict.summary))
     return findings
-
-
-def _judge_clients(trial: Trial) -> Verdict:
-    checker = jobs if trial.plan.has_jobs else linearizability
-    return checker(History(ops=trial.recorder.ops, facts=trial.facts))
 
 
 def _recovery_findings(trial: Trial) -> list[SimulatedViolation]:
@@ -241,7 +278,7 @@ def _describe_lagging_nodes(trial: Trial) -> str:
     return ": " + "; ".join(descriptions)
 
 
-def _why_vacuous(trial: Trial) -> str:
+def _why_vacuous(trial: Trial, verdicts: Sequence[Verdict]) -> str:
     """Return why the run could not have shown a violation, or "" if it could have.
 
     The reasons are that a fault did not end, that too few operations succeeded, or that no fault took effect.
@@ -250,10 +287,8 @@ def _why_vacuous(trial: Trial) -> str:
         return unhealed_faults[0]
     if trial.recorder.counts["ok"] < LEAST_OPERATIONS:
         return f"only {trial.recorder.counts['ok']} operations were acknowledged"
-    if trial.plan.has_jobs:
-        verdict = _judge_clients(trial)
-        if verdict.valid is Validity.VACUOUS:
-            return "no job succeeded, or no fault met a running task"
+    if trial.plan.has_jobs and worst(verdicts) is Validity.VACUOUS:
+        return "no job succeeded, or no fault met a running task"
     if not trial.schedule:
         return "" if trial.plan.nemeses == ("none",) else "no fault was drawn"
 

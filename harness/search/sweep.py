@@ -92,6 +92,9 @@ class Tally:
     found: list[Probe] = field(default_factory=list)
     wall_s: float = 0.0
     workloads: set[str] = field(default_factory=set)
+    situations: Counter[str] = field(default_factory=Counter)
+    figures: Counter[str] = field(default_factory=Counter)
+    checkers: Counter[str] = field(default_factory=Counter)
 
     def add(self, one: Probe) -> None:
         self.probes += 1
@@ -100,7 +103,10 @@ class Tally:
         self.operations += one.operations
         self.invoked.update(one.invoked)
         self.ok.update(one.ok)
+        self.figures.update(one.figures)
         if not one.vacuous:
+            self.situations.update(one.situations)
+            self.checkers.update(one.checkers)
             self.workloads.add(one.plan.workload)
         if one.findings:
             self.found.append(one)

@@ -80,6 +80,7 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         headline="" if findings else _headline(run, measured),
         guarantees=passing.guarantees(verdicts),
         conditions=passing.conditions(run),
+        situations=passing.describe_situations(passing.situations_of(run)),
         outcome_meanings=passing.outcome_meanings(measured.counts),
         not_simulated=environment.NOT_SIMULATED,
         figures=list(_figures(run, measured)),

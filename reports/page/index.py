@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import os
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+import msgspec
+
 from crosswind.checkers.formats.json_text import content, loads
 from crosswind.checkers.verdict import Validity
 from crosswind.reports import words
 from crosswind.reports.page.template import page_of
-from crosswind.reports.stored.record import INDEX
+from crosswind.reports.passing import describe_situations
+from crosswind.reports.stored.record import INDEX, SITUATIONS
 
 # results.json begins with the verdict, so the rest of it need not be read.
 _VERDICT = re.compile(rb'"valid": "([a-z]+)"')
@@ -32,10 +35,11 @@ class IndexEntry:
     seed: str
     began: str
     link: str
+    situations: dict[str, str] = field(default_factory=dict)
 
 
 def write_index(runs: Path) -> Path:
-    """Write the index of a folder of runs and return its path. It reads two small files of each run."""
+    """Write the index of a folder of runs and return its path. It reads three small files of each run."""
     page = page_of("index.html", entries=list_runs(runs))
     path = runs / INDEX
     temporary_path = runs / f".{INDEX}.{os.getpid()}.part"
@@ -78,7 +82,15 @@ def _entry(path: Path, meta: dict[str, Any]) -> IndexEntry:
         seed=words.compact(meta.get("seed", "")),
         began=began,
         link=f"{quote(path.name)}/report.html" if (path / "report.html").exists() else "",
+        situations=describe_situations(_situations(path)),
     )
+
+
+def _situations(path: Path) -> dict[str, int]:
+    try:
+        return msgspec.json.decode(content(path / SITUATIONS), type=dict[str, int])
+    except (OSError, ValueError, msgspec.DecodeError):
+        return {}
 
 
 def _validity(path: Path) -> Validity | None:

@@ -25,7 +25,7 @@ import re
 import shutil
 import tempfile
 import weakref
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -53,6 +53,7 @@ SCHEMA = 1
 # Where runs land, below the project or the folder one works in.
 RUNS = Path("reports/runs")
 # The page that lists all runs of a folder.
+SITUATIONS = "situations.json"
 INDEX = "index.html"
 # The link to the newest run of a folder.
 LATEST = "latest"
@@ -205,6 +206,11 @@ class RunDirectory:
         )
         if secret_positions := secret_places.find(self.path):
             self._write_json(secret_places.FILE, secret_positions)
+
+    def write_situations(self, situations: Mapping[str, int]) -> None:
+        """Write the counts of the run's situations, if it has any, so that the index need not load the run."""
+        if situations:
+            self._write_json(SITUATIONS, situations)
 
     def write_report(self, page: str) -> Path:
         """Write report.html and return its path."""

@@ -1,16 +1,15 @@
-"""Formats what follows the table of runs: the meaning of its columns, and what held in each run that passed."""
+"""Formats what follows the table of runs: the meaning of its columns, what held, and which situations occurred."""
 
 from __future__ import annotations
 
 import textwrap
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from crosswind.checkers.words import count
-from crosswind.reports.passing import Guarantee, outcome_meanings
+from crosswind.checkers.raft.situations import added_up
+from crosswind.reports.passing import Guarantee, describe_situations, outcome_meanings
 
-# With more passes, their guarantees would push the table off the screen.
-MAX_PASSES_SHOWN = 12
 MIN_WIDTH = 60
 
 
@@ -25,28 +24,61 @@ def legend(rows: Sequence[Mapping[str, Any]], width: int) -> list[str]:
 
 
 def what_held(rows: Sequence[Mapping[str, Any]], width: int) -> list[str]:
-    """Say what each pass has verified, and under what. Of several passes, show only the main guarantees.
+    """Say what one pass has verified, and under what. Of several passes, name only the checkers that said yes.
 
     Each row has the keys run, conditions, and guarantees (empty unless the run passed).
     """
     passes = [row for row in rows if row["guarantees"]]
-    if len(passes) > MAX_PASSES_SHOWN:
-        return ["", f"The report of each of the {len(passes)} passes says what held."]
+    # pytest-xdist sends a row as plain lists.
+    held = [Guarantee(*guarantee) for row in passes for guarantee in row["guarantees"]]
+    if not passes:
+        return []
+    if len(passes) > 1:
+        main_first = sorted(held, key=lambda guarantee: not guarantee.is_main)
+        pass_counts = Counter(guarantee.checker for guarantee in main_first)
+        checkers = ", ".join(f"{checker} ({times})" for checker, times in pass_counts.items())
+        return ["", *_paragraph(f"What held, and in how many of the {len(passes)} passes: {checkers}", width)]
 
-    lines = []
-    for row in passes:
-        # pytest-xdist sends a row as plain lists.
-        held = [Guarantee(*guarantee) for guarantee in row["guarantees"]]
-        main_guarantees = [guarantee for guarantee in held if guarantee.is_main]
-        shown = main_guarantees if len(passes) > 1 and main_guarantees else held
-        subject = "What held" if len(rows) == 1 else f"What held in {row['run']},"
-        lines += ["", *_wrapped("", f"{subject} on {row['conditions']}:", width)]
-        name_width = max(len(guarantee.checker) for guarantee in shown)
-        for guarantee in shown:
-            lines += _wrapped(f"  {guarantee.checker:<{name_width}}  ", guarantee.statement, width)
-        if len(shown) < len(held):
-            lines.append(f"  and {count(len(held) - len(shown), 'more guarantee')} in its report")
+    (row,) = passes
+    subject = "What held" if len(rows) == 1 else f"What held in {row['run']},"
+    lines = ["", *_wrapped("", f"{subject} on {row['conditions']}:", width)]
+    name_width = max(len(guarantee.checker) for guarantee in held)
+    for guarantee in held:
+        lines += _wrapped(f"  {guarantee.checker:<{name_width}}  ", guarantee.statement, width)
     return lines
+
+
+def what_occurred(rows: Sequence[Mapping[str, Any]], width: int) -> list[str]:
+    """Count the situations of the passes, and name those that did not occur.
+
+    Simulated and real runs are counted apart, since the many simulated ones would hide what the real ones lack.
+    Each row has the keys guarantees, situations and is_simulated.
+    """
+    passes = [row for row in rows if row["guarantees"]]
+    simulated = added_up(row["situations"] for row in passes if row["is_simulated"])
+    real = added_up(row["situations"] for row in passes if not row["is_simulated"])
+    if simulated and real:
+        texts = _side_by_side(simulated, real)
+    else:
+        texts = describe_situations(simulated or real)
+    return [line for heading, text in texts.items() for line in _paragraph(f"{heading}: {text}", width)]
+
+
+def _side_by_side(simulated: Mapping[str, int], real: Mapping[str, int]) -> dict[str, str]:
+    totals = added_up([simulated, real])
+    occurred = [name for name in totals if totals[name]]
+    lists = {
+        "Occurred (simulated + real)": [
+            f"{name} ({simulated.get(name, 0):,}+{real.get(name, 0):,})" for name in occurred
+        ],
+        "Did not occur in a real run": [name for name in occurred if not real.get(name)],
+        "Did not occur": [name for name in totals if not totals[name]],
+    }
+    return {heading: ", ".join(names) for heading, names in lists.items() if names}
+
+
+def _paragraph(text: str, width: int) -> list[str]:
+    return textwrap.wrap(text, max(width, MIN_WIDTH), subsequent_indent="  ", break_on_hyphens=False)
 
 
 def _wrapped(label: str, text: str, width: int) -> list[str]:

@@ -1,0 +1,149 @@
+"""The default matrix: what `pytest -m nemesis` runs on the orchestrator if no flag names a workload or a fault.
+
+The simulator finds most bugs within seconds, so its sweeps come first. The real runs then test what the simulator
+replaces: gRPC, threads, files, processes and the object store. benchmarks/matrix measures each change to this file.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from crosswind.clusters.disks.of_nodes import HasDisks
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator import object_store
+from crosswind.clusters.orchestrator.registry import CLUSTERS
+from crosswind.harness.adapters.orchestrator import supported
+from crosswind.harness.planning.plan import DISK_CAPABILITIES, SIMULATOR, Plan
+from crosswind.harness.plugin.selection import Selection
+from crosswind.harness.search.short_sweep import ShortSweep
+from crosswind.harness.search.sweep import Campaign
+from crosswind.nemesis import NEMESES
+from crosswind.nemesis.nemesis import Aimed
+from crosswind.system.orchestrator.mutants import resolve
+
+# {a field of Plan: the value that the user has given}. These values override those of the matrix.
+Options = Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class DefaultRun:
+    """One run of the matrix. Its fields are those of a `Plan`."""
+
+    workload: str
+    nemeses: tuple[str, ...]
+    time_limit_s: float
+    snapshot_entries: int
+
+
+# A follower that gets a snapshot need not repair its log. So frequent snapshots would hide the bugs of that repair, and
+# the runs differ in how often they take one.
+RUNS = (
+    DefaultRun("append", ("partition", "pause"), 30, 400),
+    DefaultRun("append", ("power-off", "bit-rot"), 30, 20),
+    DefaultRun("register", ("deposed", "workers"), 30, 100),
+    DefaultRun("jobs", ("kill", "kill:worker"), 20, 40),
+)
+# A run gets this fault if the cluster or the machine allows none of its own.
+FALLBACK = "kill"
+
+RAFT_SEEDS = 48
+JOB_SEEDS = 16
+# One seed in this many has the load and the timing of a real run, at which clients see stale reads. It costs as much as
+# three others.
+FULL_LOAD_EVERY = 12
+# One seed in this many stops workers for long enough that the leader must notice.
+WORKERS_EVERY = 24
+# The sweeps of neighbouring seeds share no run.
+SEEDS_APART = 1000
+
+
+def add_matrix(selection: Selection, options: Options) -> None:
+    """Add the default sweeps and runs. Raises PlanError."""
+    # Making a plan checks the options, and fills in their defaults.
+    base = Plan("append", ("none",), **{"cluster": SIMULATOR, **options})
+    if base.cluster == SIMULATOR:
+        _add_sweeps(selection, base, options)
+
+    if "cluster" not in options:
+        mutant = resolve(base.mutant) if base.mutant else None
+        if mutant is not None and mutant.only_simulated:
+            selection.left_out.append(f"the real runs: only simulated nodes can have the bug {mutant.name}")
+            return
+        base = replace(base, cluster="local")
+    for offset, run in enumerate(RUNS):
+        _add_run(selection, run, replace(base, seed=base.seed + offset), options)
+
+
+def _add_sweeps(selection: Selection, base: Plan, options: Options) -> None:
+    if base.nodes < NEMESES["swarm"].min_nodes:
+        selection.left_out.append("the sweeps: their faults need three nodes")
+        return
+    if base.checks:
+        selection.left_out.append("your own checks, in the sweeps: they judge only stored runs")
+
+    first_seed = base.seed * SEEDS_APART % 2**62
+    for name, plan_of, count in (("raft", _raft_plan, RAFT_SEEDS), ("jobs", _jobs_plan, JOB_SEEDS)):
+        seeds = range(first_seed, first_seed + count)
+        plans = tuple(replace(plan_of(seed), **{**options, "seed": seed}) for seed in seeds)
+        selection.sweeps.append(ShortSweep(f"{name}-sweep-{base.variant}", plans))
+
+
+def _add_run(selection: Selection, run: DefaultRun, base: Plan, options: Options) -> None:
+    if run.workload == "jobs" and base.cluster == "local" and not object_store.is_usable():
+        selection.left_out.append(
+            "jobs on real processes: no object store is installed, so jobs run only in the simulator;"
+            " put `minio` on the PATH, or install the extra s3"
+        )
+        return
+
+    nemeses = []
+    for fault in run.nemeses:
+        if obstacle := _obstacle(fault, base):
+            selection.left_out.append(f"{fault}: {obstacle}")
+        else:
+            nemeses.append(fault)
+
+    settings: dict[str, Any] = {"time_limit_s": run.time_limit_s}
+    if base.attach:
+        selection.left_out.append("frequent snapshots: a running cluster keeps its settings")
+    elif "RAFT_SNAPSHOT_ENTRIES" not in os.environ:
+        settings["snapshot_entries"] = run.snapshot_entries
+    settings |= {**options, "seed": base.seed}
+    selection.plans.append(Plan(run.workload, tuple(nemeses or [FALLBACK]), **settings))
+
+
+def _obstacle(fault: str, base: Plan) -> str | None:
+    """Return why the cluster of `base` cannot have a fault on this machine, or None if it can."""
+    nemesis = NEMESES[Aimed.parse(fault).name]
+    if nemesis.name not in supported(base.cluster):
+        return f"the cluster {base.cluster} does not support it"
+    if base.nodes < nemesis.min_nodes:
+        return f"it needs {nemesis.min_nodes} nodes"
+
+    cluster = CLUSTERS[base.cluster]
+    if nemesis.needs & DISK_CAPABILITIES and issubclass(cluster, HasDisks):
+        if base.attach:
+            return "a running cluster has ordinary disks"
+        try:
+            cluster.check_disks()
+        except ClusterError as error:
+            return str(error)
+    return None
+
+
+def _raft_plan(seed: int) -> Plan:
+    plan = Campaign().plan(seed)
+    turn, position = divmod(seed, FULL_LOAD_EVERY)
+    if position == FULL_LOAD_EVERY - 1:
+        workload = ("append", "register")[turn % 2]
+        return Plan(workload, ("partition", "kill"), seed, SIMULATOR, snapshot_entries=100)
+    if seed % WORKERS_EVERY == WORKERS_EVERY // 4:
+        return replace(plan, nemeses=("workers", "kill"), snapshot_entries=25)
+    return plan
+
+
+def _jobs_plan(seed: int) -> Plan:
+    return Campaign(workloads=("jobs",)).plan(seed)

@@ -1,0 +1,25 @@
+"""What the options of a pytest session have selected."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from crosswind.harness.planning.plan import Plan
+
+if TYPE_CHECKING:
+    from crosswind.harness.search.short_sweep import ShortSweep
+
+
+@dataclass
+class Selection:
+    """The sweeps and the runs of a session. Each is one test.
+
+    seeds:    the values of --seed that select the same tests again
+    left_out: the parts of the default matrix that cannot run here, each with its reason
+    """
+
+    seeds: list[int]
+    sweeps: list[ShortSweep] = field(default_factory=list)
+    plans: list[Plan] = field(default_factory=list)
+    left_out: list[str] = field(default_factory=list)
