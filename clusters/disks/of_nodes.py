@@ -52,6 +52,8 @@ class Disks:
         self._private = private
         self._disks: dict[str, Disk] = {}
         self._failing: set[str] = set()
+        # These are kept apart, since a node can have both faults, and each ends at its own time.
+        self._flipped: set[str] = set()
         self.damaged: set[str] = set()
         self.filled: set[str] = set()
         self.pass_syncs = False
@@ -173,7 +175,7 @@ class Disks:
 
     async def flip(self, node: str, pick: float) -> DamageReport:
         """Flip a bit in the files of a node that is down (Disk.flip)."""
-        self._failing.add(node)
+        self._flipped.add(node)
         (flipped,) = await self._on_each_disk([node], lambda disk: disk.flip(pick))
         return cast("DamageReport", flipped)
 
@@ -189,7 +191,7 @@ class Disks:
 
     async def restore(self, node: str) -> RotReport:
         """Undo the flipped bit of a node that is down (Disk.restore)."""
-        self._failing.discard(node)
+        self._flipped.discard(node)
         (restored,) = await self._on_each_disk([node], Disk.restore)
         return cast("RotReport", restored)
 
@@ -199,7 +201,7 @@ class Disks:
         It would if the disk is failing, is full, has damaged data, or is gone.
         """
         is_gone = node in self._disks and self._disks[node].exit_code() is not None
-        return is_gone or node in self._failing or node in self.damaged
+        return is_gone or node in self._failing | self._flipped | self.damaged
 
     def blame(self, node: str, logs: Sequence[bytes], code: int) -> str | None:
         """Return the host problem that caused a node's exit, or None. Uses the node's logs and exit code."""

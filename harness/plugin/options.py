@@ -353,7 +353,7 @@ def _all_combinations(values: dict[str, list[Any]]) -> Selection:
     }
     checks = tuple(values["check"])
 
-    chosen = Selection(seeds=values["seed"])
+    chosen = Selection(seeds=values["seed"], is_matrix=wants_matrix)
     for combination in itertools.product(*field_values.values()):
         fields = dict(zip(field_values, combination, strict=True))
         if wants_matrix:

@@ -16,10 +16,12 @@ class Selection:
     """The sweeps and the runs of a session. Each is one test.
 
     seeds:    the values of --seed that select the same tests again
+    is_matrix: whether the tests include the default matrix (matrix.py)
     left_out: the parts of the default matrix that cannot run here, each with its reason
     """
 
     seeds: list[int]
+    is_matrix: bool = False
     sweeps: list[ShortSweep] = field(default_factory=list)
     plans: list[Plan] = field(default_factory=list)
     left_out: list[str] = field(default_factory=list)

@@ -110,7 +110,7 @@ class RunSession:
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_make_scheduler(self, config: pytest.Config, log: Any) -> Any:
         """Deal the tests out one by one. By default, one worker would get both sweeps, and begin the second late."""
-        if not self._sweeps or config.getoption("dist") not in ("load", "worksteal"):
+        if not self._selection.is_matrix or config.getoption("dist") not in ("load", "worksteal"):
             return None
         from xdist.scheduler import LoadGroupScheduling
 
@@ -165,9 +165,9 @@ class RunSession:
             self._failed_plans.pop(name, None)
             if report.failed:
                 self._failed_plans[name] = self._plan_to_repeat(name, properties.get(ROW, {}))
-            if report.failed and name in self._sweeps and self._terminal is not None:
+            if report.failed and self._selection.is_matrix and self._terminal is not None:
                 # pytest shows failures only at its end, which is a minute away.
-                self._terminal.announce(f"{name}: {report.longreprtext.splitlines()[0]}")
+                self._terminal.announce(f"{report.nodeid}: {report.longreprtext.splitlines()[0]}")
 
     def _plan_to_repeat(self, name: str, row: dict[str, Any]) -> Plan:
         """Return the run with which `--lf` repeats a failed test."""
@@ -279,7 +279,8 @@ class _Terminal:
             self._reporter.currentfspath = None  # This makes pytest write the file's name again.
 
     def announce(self, line: str) -> None:
-        self._reporter.write_line(f"\n{line}", red=True)
+        self._reporter.write("\n")
+        self._reporter.write_line(line, red=True)
 
     def close(self) -> None:
         self._board.close()

@@ -1,4 +1,4 @@
-"""A simulated node that runs the real asyncio code around its replica: the driver, the services and the log.
+"""A simulated node that runs the real asyncio code around its replica: the driver, the services, the codec and the log.
 
 This tests the code that SimNode only simulates. Such a node is slower, so only some of the seeds use it.
 """
@@ -17,6 +17,7 @@ from crosswind.clusters.orchestrator.simulation.calls import call_error
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs
 from crosswind.clusters.orchestrator.simulation.node import TIMER_STEP, SimNode, World
 from crosswind.clusters.orchestrator.simulation.wal_disk import WalDisk
+from crosswind.clusters.orchestrator.simulation.wire import as_received
 from crosswind.system.orchestrator.control_plane.driver import Driver
 from crosswind.system.orchestrator.control_plane.replica import Replica
 from crosswind.system.orchestrator.control_plane.service import Service
@@ -52,6 +53,10 @@ class ShellNode(SimNode):
         if self._process is not None:
             self._process.end()
         super().close()
+
+    def send(self, to: str, message: Message) -> None:
+        # The checks of a message then judge what its receiver gets.
+        super().send(to, as_received(message, self.world.cluster_id))
 
     def _take_message(self, replica: Replica, src: str, message: Message) -> None:
         self._call(self._driver.on_message, src, message)

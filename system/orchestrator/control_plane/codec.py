@@ -137,7 +137,9 @@ def append_reply_from_wire(wire: raft_pb2.AppendEntriesResponse) -> AppendEntrie
     )
 
 
-def snapshot_to_wire(message: InstallSnapshot, cluster_id: str) -> Iterator[raft_pb2.InstallSnapshotRequest]:
+def snapshot_to_wire(
+    message: InstallSnapshot, cluster_id: str, piece_bytes: int = PIECE_BYTES
+) -> Iterator[raft_pb2.InstallSnapshotRequest]:
     """Encode a snapshot, and yield the messages of its gRPC stream."""
     snapshot = message.snapshot
     yield raft_pb2.InstallSnapshotRequest(
@@ -147,10 +149,10 @@ def snapshot_to_wire(message: InstallSnapshot, cluster_id: str) -> Iterator[raft
         last_index=snapshot.index,
         last_term=snapshot.term,
         size_bytes=len(snapshot.data),
-        data=snapshot.data[:PIECE_BYTES],
+        data=snapshot.data[:piece_bytes],
     )
-    for start in range(PIECE_BYTES, len(snapshot.data), PIECE_BYTES):
-        yield raft_pb2.InstallSnapshotRequest(data=snapshot.data[start : start + PIECE_BYTES])
+    for start in range(piece_bytes, len(snapshot.data), piece_bytes):
+        yield raft_pb2.InstallSnapshotRequest(data=snapshot.data[start : start + piece_bytes])
 
 
 def snapshot_from_wire(first: raft_pb2.InstallSnapshotRequest, data: bytes) -> InstallSnapshot:
