@@ -52,6 +52,8 @@ CAPABILITIES = (
 )
 # Further capabilities, for more targets of `partition`. They change what a seed draws, so they are not in the default.
 FURTHER_CUTS = ("refuse", "split", "cut-clients")
+# The same holds for this one, for a target of `power-off`. Only clusters without crash points claim it.
+HOLD_SYNC = "hold-sync"
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,6 +223,14 @@ class CanLosePower(CanKill, Protocol):
         Facts: {node: {"pid": int, "gone": bool, "lost_bytes": int, "lost_files": int, "lost_entries": int}}.
         "lost_files" counts the files that lost bytes. "lost_entries" counts the directory entries whose creation,
         change or removal was lost.
+        """
+
+
+class CanHoldSyncs(CanLosePower, Protocol):
+    async def hold_sync(self, nodes: Sequence[str], turn: int) -> dict[str, str]:
+        """Block the nodes' disks just before a sync, until `cut_power`. Return {node: crash point} of those that block.
+
+        turn: chooses the file whose sync to wait for. Successive turns go through all files that the nodes sync
         """
 
 

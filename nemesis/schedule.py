@@ -14,6 +14,7 @@ from crosswind.nemesis import NEMESES, having, resolve
 from crosswind.nemesis.nemesis import (
     CAPABILITIES,
     FURTHER_CUTS,
+    HOLD_SYNC,
     SERVICES,
     Aimed,
     Choices,
@@ -168,7 +169,9 @@ def lacking(nemesis: Nemesis, capabilities: Collection[str] | None, target: str 
     capabilities: what the cluster supports; None: everything
     """
     needs = nemesis.needs | nemesis.target_needs.get(target or "", frozenset())
-    return sorted(needs - set(CAPABILITIES + FURTHER_CUTS if capabilities is None else capabilities))
+    return sorted(
+        needs - set((*CAPABILITIES, *FURTHER_CUTS, HOLD_SYNC) if capabilities is None else capabilities)
+    )
 
 
 def offers(capabilities: Sequence[str]) -> str:

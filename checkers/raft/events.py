@@ -109,6 +109,15 @@ def timeline(history: History) -> list[Event]:
     return sorted(events, key=lambda event: event["time_ns"])
 
 
+def recovered_snapshot(boot: list[Event]) -> Event | None:
+    """Return the event of the snapshot that a node read from its own disk when it started, if it had one."""
+    first = next((event for event in boot[1:] if not event.get("recovered")), None)
+    if first is None or not first.get("restored"):
+        return None
+    # A leader's snapshot can be the first event too, but it brings entries that the node did not have.
+    return first if first["index"] <= boot[0].get("last_index", 0) else None
+
+
 def gaps(history: History) -> list[str]:
     """Return a description of each part that is missing from the event logs.
 

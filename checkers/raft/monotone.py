@@ -1,11 +1,13 @@
 """Checks that a node's state never goes backwards (Raft, figure 2: persistent state).
 
 Its term, and its vote in that term, must survive restarts. Its commit index must not decrease within one boot.
-Its log on disk must not shrink, except by truncation.
+Its log on disk must not shrink, except by truncation. A durable snapshot must survive restarts too.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Any
 
 from crosswind.checkers.history import History
@@ -30,6 +32,8 @@ def monotone(history: History) -> Verdict:
             event_count += 1
             state.take(event)
         anomalies += state.anomalies
+        if not gaps:
+            anomalies += _lost_snapshots(history.events.get(node, ()))
         restarts += max(0, len(history.events.get(node, ())) - 1)
     anomalies += _fallen_answers(history)
     return conclude(
@@ -130,6 +134,23 @@ class _PersistentState:
 
     def _add(self, kind: str, message: str, *shown_events: Event) -> None:
         self.anomalies.append(Anomaly(kind, message, (), shown_events, shown_events[-1]["time_ns"]))
+
+
+def _lost_snapshots(boots: Sequence[list[Event]]) -> Iterator[Anomaly]:
+    """Yield an anomaly for each restart without the last snapshot that the node took for durable, or a newer one.
+
+    A node deletes the entries of such a snapshot, so a slightly later crash could have left it with neither.
+    """
+    for earlier, later in pairwise(boots):
+        durable = next((event for event in reversed(earlier) if event["event"] == "snapshot"), None)
+        recovered = events.recovered_snapshot(later)
+        if durable is not None and (recovered is None or recovered["index"] < durable["index"]):
+            found = "no snapshot" if recovered is None else f"the snapshot of index {recovered['index']}"
+            message = (
+                f"{name_event(later[0])} restarted with {found}, but it had taken that of index"
+                f" {durable['index']} for durable"
+            )
+            yield Anomaly("snapshot-fell", message, (), (durable, later[0]), later[0]["time_ns"])
 
 
 def _fallen_answers(history: History) -> list[Anomaly]:

@@ -31,7 +31,7 @@ def situations(history: History, verdicts: Iterable[Verdict] = ()) -> Situations
     outcomes = Counter(event["outcome"] for event in _first_applies(timeline))
     snapshots = Counter(event["restored"] for event in timeline if event["event"] == "snapshot")
     boots = [boot for node_boots in history.events.values() for boot in node_boots]
-    restarts_from_snapshot = sum(map(_begins_with_snapshot, boots))
+    restarts_from_snapshot = sum(events.recovered_snapshot(boot) is not None for boot in boots)
 
     counts = {
         "an election with two candidates": sum(number > 1 for number in candidates.values()),
@@ -66,15 +66,6 @@ def _stands_for_election(event: Event) -> bool:
 def _first_applies(timeline: list[Event]) -> Iterable[Event]:
     """Return one event for each applied entry, although each node applies it, and again after each restart."""
     return {event["index"]: event for event in reversed(timeline) if event["event"] == "apply"}.values()
-
-
-def _begins_with_snapshot(boot: list[Event]) -> bool:
-    """Return whether a node read a snapshot from its own disk when it started."""
-    for event in boot[1:]:
-        if not event.get("recovered"):
-            # A leader's snapshot can be the first event too, but it brings entries that the node did not have.
-            return bool(event.get("restored") and event["index"] <= boot[0].get("last_index", 0))
-    return False
 
 
 def _terms_with_unequal_logs(timeline: list[Event]) -> Iterator[int]:

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
+from crosswind._polling import until
 from crosswind.clusters.disks.disk import Disk, check
 from crosswind.clusters.disks.tree import Torn
 from crosswind.clusters.errors import ClusterError, node_ended
@@ -33,6 +34,10 @@ STARTED_WITHIN_S = 15.0
 # How long a node with damaged files must keep running. It may notice the damage only when it hears from the others.
 STAYS_S = 0.5
 POLL_S = 0.1
+# How long `hold_sync` waits for a sync.
+SYNC_WITHIN_S = 1.0
+# How long nodes go on running beside a blocked disk. Others reach the same sync, and a broken node answers too early.
+HOLD_S = 0.25
 # How often to check that the disks' processes are still running.
 LOOK_S = 1.0
 
@@ -295,6 +300,24 @@ class HasDisks(ABC):
         killed = await self.kill(nodes, lose_unsynced=False)
         lost = await self.disks.on(nodes, torn)
         return {name: killed[name] | lost[name] for name in nodes}
+
+    async def hold_sync(self, nodes: Sequence[str], turn: int) -> dict[str, str]:
+        seen_points = {point for node in nodes for point in await self.disks.points(node)}
+        syncs = sorted(point for point in seen_points if point.startswith("before sync "))
+        if not syncs:
+            return {}
+        # Some files are synced only rarely. If the chosen one is not, any other will do.
+        return await self._hold_at(nodes, [syncs[turn % len(syncs)]]) or await self._hold_at(nodes, syncs)
+
+    async def _hold_at(self, nodes: Sequence[str], points: Sequence[str]) -> dict[str, str]:
+        async def any_is_blocked() -> bool:
+            return any(await asyncio.gather(*(self.disks.reached(node, 0.0) for node in nodes)))
+
+        for node in nodes:
+            await self.disks.arm(node, points)
+        if await until(any_is_blocked, SYNC_WITHIN_S, POLL_S / 2, what="a node to sync a file"):
+            await asyncio.sleep(HOLD_S)
+        return await self.disks.disarm(nodes)
 
     async def slow_disk(self, node: str, times: float) -> DiskReports:
         return await self.disks.harm(node, "slow", times / 1e3)

@@ -64,7 +64,7 @@ class DockerCluster(Observed, HasDisks):
     node_counts = (3,)
     capabilities = frozenset(
         {"cut", "pause", "kill", "delay", "elections", "lose", "duplicate", "reorder", "corrupt", "rate"}
-        | {"power", "disk", "disk-files"}
+        | {"power", "disk", "disk-files", "hold-sync"}
         | set(compose.SERVICES)
     )
 

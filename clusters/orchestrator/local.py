@@ -67,7 +67,7 @@ class LocalCluster(Observed, Supervised):
     name = "local"
     node_counts = (1, 3, 5)
     # These are the capabilities of a cluster that has an object store.
-    capabilities = Supervised.capabilities | {"cut-messages", "elections", object_store.NAME}
+    capabilities = Supervised.capabilities | {"cut-messages", "elections", "hold-sync", object_store.NAME}
     roles = sites.ROLES
     zones = sites.ZONES
 

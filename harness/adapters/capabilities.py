@@ -67,6 +67,7 @@ CLAIMS = (
     Claim[nemesis.CanHold]("hold", LocalCluster, SimCluster, SystemCluster, ComposeCluster),
     Claim[nemesis.CanTrigger]("trigger", SimCluster),
     Claim[nemesis.CanLosePower]("power", *_WITH_FILES),
+    Claim[nemesis.CanHoldSyncs]("hold-sync", LocalCluster, DockerCluster),
     Claim[nemesis.CanCrashAtPoints]("points", SystemCluster),
     Claim[nemesis.CanHarmDisks]("disk disk-log", SimCluster),
     Claim[nemesis.CanHarmFiles]("disk disk-files", *_WITH_FILES),

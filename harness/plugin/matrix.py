@@ -41,12 +41,14 @@ class DefaultRun:
 # A follower that gets a snapshot need not repair its log. So frequent snapshots would hide the bugs of that repair, and
 # the runs differ in how often they take one.
 RUNS = (
-    DefaultRun("append", ("partition", "pause"), 30, 400),
-    DefaultRun("append", ("power-off", "bit-rot"), 30, 20),
-    DefaultRun("register", ("deposed", "workers"), 30, 100),
+    DefaultRun("append", ("power-off",), 20, 20),
+    DefaultRun("append", ("partition", "pause"), 22, 400),
+    DefaultRun("register", ("churn", "latency"), 16, 150),
+    DefaultRun("register", ("workers", "bit-rot"), 30, 600),
     DefaultRun("jobs", ("kill", "kill:worker"), 20, 40),
+    DefaultRun("append", ("stop",), 8, 10),
 )
-# A run gets this fault if the cluster or the machine allows none of its own.
+# This fault takes the place of one that the cluster or the machine does not allow.
 FALLBACK = "kill"
 
 RAFT_SEEDS = 48
@@ -103,6 +105,7 @@ def _add_run(selection: Selection, run: DefaultRun, base: Plan, options: Options
     for fault in run.nemeses:
         if obstacle := _obstacle(fault, base):
             selection.left_out.append(f"{fault}: {obstacle}")
+            nemeses.append(FALLBACK)
         else:
             nemeses.append(fault)
 
@@ -112,7 +115,7 @@ def _add_run(selection: Selection, run: DefaultRun, base: Plan, options: Options
     elif "RAFT_SNAPSHOT_ENTRIES" not in os.environ:
         settings["snapshot_entries"] = run.snapshot_entries
     settings |= {**options, "seed": base.seed}
-    selection.plans.append(Plan(run.workload, tuple(nemeses or [FALLBACK]), **settings))
+    selection.plans.append(Plan(run.workload, tuple(dict.fromkeys(nemeses)), **settings))
 
 
 def _obstacle(fault: str, base: Plan) -> str | None:

@@ -6,18 +6,22 @@ A plain `kill -9` loses nothing, since the kernel still flushes the process's bu
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, bursts, choose, draw_pick, steps
 from crosswind.nemesis.does import About, Does
-from crosswind.nemesis.nemesis import CanLosePower, Evidence, Facts, Setting, Step
+from crosswind.nemesis.nemesis import HOLD_SYNC, CanHoldSyncs, CanLosePower, Evidence, Facts, Setting, Step
 from crosswind.nemesis.process.kill import GAP_S, LENGTHS, SINGLE
 from crosswind.nemesis.process.outages import start_again, take_down
 from crosswind.nemesis.targets import choose_nodes
 
 # Data that a majority has acknowledged is lost only if most nodes lose it.
 WEIGHTS = {"all": 3, "majority": 3, "leader": 1, "one": 1}
+# This target hits all nodes while one waits for a sync. At a random time, a node that syncs each write loses nothing.
+SYNCING = "syncing"
+SYNCING_WEIGHT = 32
 # The probabilities that the option "torn" is True, and that it is "zeros".
 TORN = 0.25
 ZEROS = 0.125
@@ -32,14 +36,17 @@ class PowerOff(BaseNemesis):
     does = Does({"processes", "unsynced"}, restarts=True, outage=True, hunt_weight=6)
     needs = frozenset({"kill", "power"})
     aimable = True
-    targets = tuple(WEIGHTS)
+    targets = (*WEIGHTS, SYNCING)
+    target_needs = {SYNCING: frozenset({HOLD_SYNC})}
     # With torn=True, some sectors of the unsynced data have reached the disk anyway.
     # With torn="zeros", new files and appends have their full length, but hold only zeros.
     options = {"pick": PICK, "torn": (False, True, "zeros")}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S)
-        if len(setting.nodes) > 1:
+        if HOLD_SYNC in setting.can:
+            targets = choose(rng, WEIGHTS | {SYNCING: SYNCING_WEIGHT}, len(windows))
+        elif len(setting.nodes) > 1:
             targets = choose(rng, WEIGHTS, len(windows), always=("all",))
         else:
             targets = choose(rng, SINGLE, len(windows))
@@ -51,20 +58,28 @@ class PowerOff(BaseNemesis):
             lambda: {"pick": draw_pick(rng), "torn": _draw_torn(rng)},
         )
 
-    async def inject(self, cluster: CanLosePower, step: Step) -> Evidence:
+    async def inject(self, cluster: CanHoldSyncs, step: Step) -> Evidence:
         pick = step.options["pick"]
-        chosen = await choose_nodes(cluster, step.target, pick, avoid=("down",), aim=step.aim)
+        target = "all" if step.target == SYNCING else step.target
+        chosen = await choose_nodes(cluster, target, pick, avoid=("down",), aim=step.aim)
         torn = step.options["torn"] or None
         if torn is True:
             torn = round(pick * 1000)  # the seed that chooses the surviving sectors
-        return await take_down(
-            cluster,
-            step,
-            chosen,
-            "without power",
-            lambda nodes: cluster.cut_power(nodes, torn),
-            tell=describe_lost_data,
-        )
+
+        async def cut_power(nodes: Sequence[str]) -> Facts:
+            points = await cluster.hold_sync(nodes, step.number) if step.target == SYNCING else {}
+            facts: Facts = await cluster.cut_power(nodes, torn)
+            for node, point in points.items():
+                facts[node]["point"] = point
+            return facts
+
+        def describe(facts: Facts) -> str:
+            if step.target != SYNCING:
+                return describe_lost_data(facts)
+            points = sorted({report["point"] for report in facts.values() if "point" in report})
+            return f"{', '.join(points) or 'no sync came in time'}; {describe_lost_data(facts)}"
+
+        return await take_down(cluster, step, chosen, "without power", cut_power, tell=describe)
 
     async def heal(self, cluster: CanLosePower, step: Step) -> Evidence:
         return await start_again(cluster, step, "without power")
