@@ -37,6 +37,7 @@ from crosswind.checkers.raft.invariants import invariants
 from crosswind.checkers.raft.log import log_matching
 from crosswind.checkers.raft.messages.verdicts import COMMITTED_LOG, RULES, by_all_sources
 from crosswind.checkers.raft.monotone import monotone
+from crosswind.checkers.raft.quorum import quorum
 from crosswind.checkers.raft.recovery import recovery
 from crosswind.checkers.raft.workers import workers
 from crosswind.checkers.runs.coverage import coverage
@@ -86,6 +87,7 @@ _ALL = (
     _Registration("members", members, "others", on_request=True),
     _Registration("linearizability", linearizability, on_request=True),
     _Registration("availability", availability, "orchestrator", on_request=True),
+    _Registration("quorum", quorum, "orchestrator", on_request=True),
     _Registration("invariants", invariants, "simulator"),
 )
 CHECKERS: dict[str, Checker] = {entry.name: entry.checker for entry in _ALL}

@@ -139,6 +139,16 @@ class IgnoredLosses(TypedDict):
     may_be_needed: bool  # whether the schedule is that of a run which failed in the simulator
 
 
+class Timing(TypedDict):
+    """The delays and timeouts that a run has given the orchestrator's nodes.
+
+    majority_round_trip_ms: {node: the least time in which a majority can answer it}
+    """
+
+    majority_round_trip_ms: dict[str, float]
+    max_election_timeout_ms: int
+
+
 class RunFacts(TypedDict, total=False):
     """The metadata of a run that checkers and reports use, in addition to its operations.
 
@@ -162,6 +172,7 @@ class RunFacts(TypedDict, total=False):
     versions: dict[str, NodeVersions]
     machines: dict[str, MachineReport]
     misspelled: list[str]
+    timing: Timing
     # The faults.
     nemeses: list[str]  # as they were planned
     own_faults: list[str]

@@ -21,7 +21,7 @@ from crosswind.reports.stored.record import Run
 # The checkers whose guarantees a reader looks for last. The others judge the workload, or the election of leaders.
 _SUPPORTING = frozenset(
     {"at-most-once", "one-vote", "log-matching", "leader-completeness", "monotone", "invariants", "workers"}
-    | {"recovery", "availability", "progress", "members", "exits", "logs"}
+    | {"recovery", "quorum", "availability", "progress", "members", "exits", "logs"}
 )
 # {the name of a kind of cluster: where its nodes run}
 _PLACES = {

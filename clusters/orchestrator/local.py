@@ -254,6 +254,17 @@ class LocalCluster(Observed, Supervised):
         """Return {worker: "ip:port"} for connections from a site."""
         return self._link_addresses(site, self.workers)
 
+    def majority_round_trips_ms(self) -> dict[str, float]:
+        """Return {node: the least time in which a majority, which includes the node, can answer it}."""
+
+        def round_trip_ms(a: str, b: str) -> float:
+            return self._delays_ms.get((a, b), 0.0) + self._delays_ms.get((b, a), 0.0)
+
+        return {
+            node: sorted(round_trip_ms(node, peer) for peer in self.nodes)[len(self.nodes) // 2]
+            for node in self.nodes
+        }
+
     def grpc_address(self, node: str) -> str:
         """Return a node's direct gRPC address. It bypasses the links, so use it only to observe the node."""
         return self._grpc[node]

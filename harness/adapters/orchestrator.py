@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, cast, runtime_checkable
 
 from crosswind._polling import until
 from crosswind._records import NodeStatus
+from crosswind.checkers.raft.quorum import TIMER_SLACK_MS
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator import object_store, sites
+from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.harness import simulation, worker_faults
 from crosswind.harness.clients.load import Load
@@ -42,6 +45,8 @@ from crosswind.workloads.workload import Workload
 # Only older programs read this. harness/plugin/matrix.py has the default runs.
 DEFAULT_EXTRAS = (("append", ("workers",)),)
 LEADER_DEADLINE_S = 15.0
+# As the requirements give it. It is not read from the nodes, since their code is under test.
+MAX_ELECTION_TIMEOUT_MS = 600
 WORKERS_DEADLINE_S = 20.0
 FINAL_READS_DEADLINE_S = 20.0
 SETTLE_DEADLINE_S = 10.0
@@ -181,7 +186,18 @@ class Orchestrator(System[Clouds]):
         )
 
     def facts(self, cluster: Clouds) -> RunFacts:
-        return {}
+        """Return the cluster's timing, if it is known, and if each node needs time to reach a majority."""
+        if not isinstance(cluster, LocalCluster) or "RAFT_ELECTION_TIMEOUT_MS" in os.environ:
+            return {}
+        round_trips_ms = cluster.majority_round_trips_ms()
+        if min(round_trips_ms.values()) <= TIMER_SLACK_MS:
+            return {}
+        return {
+            "timing": {
+                "majority_round_trip_ms": round_trips_ms,
+                "max_election_timeout_ms": MAX_ELECTION_TIMEOUT_MS,
+            }
+        }
 
     def clients(self, cluster: Clouds) -> _Clients:
         return _Clients(cluster)

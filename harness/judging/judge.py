@@ -111,6 +111,10 @@ def _checker_names(run: Run, *, has_parts: bool) -> set[str]:
 
     if run.history.facts.get("logs"):  # The system's class names log files or patterns.
         names.add("logs")
+    if (
+        "timing" in run.history.facts and "committed-log" in names
+    ):  # Other workloads read nothing at the nodes.
+        names.add("quorum")
     if run.is_simulated:
         names |= set(OF_THE_SIMULATOR)
         # With the nemesis `swarm`, a cluster need not have workers.

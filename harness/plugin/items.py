@@ -25,6 +25,8 @@ from crosswind.workloads.answers import ShapeError
 # The properties of a test's report: its row in the summary table, and the error inside Crosswind that has ended it.
 ROW = "crosswind"
 INTERNAL = "crosswind-internal-error"
+# The property with the first line of a failure.
+REASON = "crosswind-reason"
 
 
 class Item(pytest.Item):
@@ -74,6 +76,7 @@ class Item(pytest.Item):
 
         pytest's short summary shows only the start of this message, on one narrow line per test.
         """
+        self.user_properties.append((REASON, str(excinfo.value).partition("\n")[0]))
         representation: Any = super().repr_failure(excinfo, style)
         short_summary = getattr(representation, "reprcrash", None)
         if isinstance(excinfo.value, pytest.fail.Exception) and short_summary is not None:

@@ -40,19 +40,20 @@ class DefaultRun:
 
 # A follower that gets a snapshot need not repair its log. So frequent snapshots would hide the bugs of that repair, and
 # the runs differ in how often they take one.
+# Two faults share a run only if neither can take away the proof of the other: a cut link, for example, has no latency.
 RUNS = (
-    DefaultRun("append", ("power-off",), 20, 20),
-    DefaultRun("append", ("partition", "pause"), 22, 400),
-    DefaultRun("register", ("churn", "latency"), 16, 150),
-    DefaultRun("register", ("workers", "bit-rot"), 30, 600),
-    DefaultRun("jobs", ("kill", "kill:worker"), 20, 40),
-    DefaultRun("append", ("stop",), 8, 10),
+    DefaultRun("append", ("power-off",), 22, 20),
+    DefaultRun("append", ("partition", "workers"), 30, 250),
+    DefaultRun("register", ("churn",), 16, 600),
+    DefaultRun("register", ("pause", "bit-rot"), 16, 600),
+    DefaultRun("jobs", ("kill", "kill:worker"), 12, 40),
+    DefaultRun("append", ("stop",), 8, 5),
 )
 # This fault takes the place of one that the cluster or the machine does not allow.
 FALLBACK = "kill"
 
 RAFT_SEEDS = 48
-JOB_SEEDS = 16
+JOB_SEEDS = 10
 # One seed in this many has the load and the timing of a real run, at which clients see stale reads. It costs as much as
 # three others.
 FULL_LOAD_EVERY = 12

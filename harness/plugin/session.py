@@ -19,7 +19,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.log import VERBOSITY_VARIABLE, shown_on
 from crosswind.harness.planning.plan import Plan
-from crosswind.harness.plugin.items import INTERNAL, ROW, Item, RunItem
+from crosswind.harness.plugin.items import INTERNAL, REASON, ROW, Item, RunItem
 from crosswind.harness.plugin.last_failed import failed_before, remember_failed
 from crosswind.harness.plugin.live import Board
 from crosswind.harness.plugin.options import given, selection
@@ -36,6 +36,8 @@ Test = TypeVar("Test", Plan, "ShortSweep")
 
 # The first part of a run's node id, where other tests have their file.
 NODE = "crosswind"
+# On a busy machine each run warns of its delays, and all those warnings would push the table off the screen.
+MATRIX_WARNINGS = 2
 
 
 class RunSession:
@@ -167,7 +169,7 @@ class RunSession:
                 self._failed_plans[name] = self._plan_to_repeat(name, properties.get(ROW, {}))
             if report.failed and self._selection.is_matrix and self._terminal is not None:
                 # pytest shows failures only at its end, which is a minute away.
-                self._terminal.announce(f"{report.nodeid}: {report.longreprtext.splitlines()[0]}")
+                self._terminal.announce(f"{report.nodeid}: {properties.get(REASON, 'failed')}")
 
     def _plan_to_repeat(self, name: str, row: dict[str, Any]) -> Plan:
         """Return the run with which `--lf` repeats a failed test."""
@@ -216,9 +218,15 @@ class RunSession:
             terminalreporter.write_line(line)
         for reason in dict.fromkeys(self._selection.left_out):
             terminalreporter.write_line(f"Left out {visible(reason)}")
-        for row in rows:
-            for warning in row["warnings"]:
-                terminalreporter.write_line(f"warning: {row['run']}: {visible(warning)}")
+        warnings = [
+            f"warning: {row['run']}: {visible(warning)}" for row in rows for warning in row["warnings"]
+        ]
+        if self._selection.is_matrix and len(warnings) > MATRIX_WARNINGS + 1:
+            warnings[MATRIX_WARNINGS:] = [
+                f"and {len(warnings) - MATRIX_WARNINGS} more warnings in the reports"
+            ]
+        for line in warnings:
+            terminalreporter.write_line(line)
 
 
 def _named(tests: Sequence[Test]) -> dict[str, Test]:
