@@ -6,7 +6,7 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-jobs bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all coverage lint docs proto wheel engine build clean clean-docker \
+.PHONY: help setup nemesis nemesis-docker baseline bench-matrix bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-jobs bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all coverage lint docs proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
 help: ## show this
@@ -22,14 +22,18 @@ $(VENV)/.run: pyproject.toml constraints.txt scripts/setup.sh
 	@PYTHON="$(PYTHON)" VENV="$(VENV)" sh scripts/setup.sh
 	@touch $@
 
-nemesis: $(VENV)/.run ## run the default matrix of workloads and faults on a local cluster
+nemesis: $(VENV)/.run ## test the orchestrator under faults: in the simulator, and on local processes
 	$(BIN)/pytest -m nemesis -n 2
 
-nemesis-docker: setup ## one workload under the same faults in containers (needs a Docker engine: make engine build)
-	$(BIN)/pytest --cluster=docker --workload=append --nemesis=partition --nemesis=pause --nemesis=kill --nemesis=latency
+nemesis-docker: setup ## the same real runs, and one with delays, in containers (needs a Docker engine: make engine)
+	@$(COMPOSE) build
+	$(BIN)/pytest -m nemesis --cluster=docker
 
 baseline: setup ## measure commits and failovers at several distances, beside etcd, into docs/benchmarks/baseline.md (6 minutes)
 	$(BIN)/python benchmarks/baseline.py $(BENCH)
+
+bench-matrix: setup ## count the bugs that `make nemesis` finds; BENCH=raft, jobs or drawn
+	$(BIN)/python -m benchmarks.matrix $(or $(BENCH),raft)
 
 bench-runs: setup ## measure the speed and memory of whole runs on Redis (half an hour)
 	$(BIN)/python -m benchmarks.runs $(BENCH)

@@ -49,6 +49,8 @@ RUNS = (
     DefaultRun("jobs", ("kill", "kill:worker"), 12, 40),
     DefaultRun("append", ("stop",), 8, 5),
 )
+# On local processes, delays have found nothing that the other runs miss. In containers they also test the gateway.
+RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))
 # This fault takes the place of one that the cluster or the machine does not allow.
 FALLBACK = "kill"
 
@@ -76,7 +78,7 @@ def add_matrix(selection: Selection, options: Options) -> None:
             selection.left_out.append(f"the real runs: only simulated nodes can have the bug {mutant.name}")
             return
         base = replace(base, cluster="local")
-    for offset, run in enumerate(RUNS):
+    for offset, run in enumerate(RUNS_IN_CONTAINERS if base.cluster == "docker" else RUNS):
         _add_run(selection, run, replace(base, seed=base.seed + offset), options)
 
 

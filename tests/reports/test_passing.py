@@ -9,7 +9,7 @@ import pytest
 from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.reports.page.html import render
 from crosswind.reports.passing import conditions, guarantees
-from crosswind.reports.terminal.passes import MAX_PASSES_SHOWN, legend, what_held
+from crosswind.reports.terminal.passes import legend, what_held, what_occurred
 
 HELD = [
     Verdict("coverage", Validity.YES, "30 of 40 operations succeeded"),
@@ -44,19 +44,22 @@ def test_a_run_that_does_not_pass_claims_nothing(other):
     assert what_held([row("a", [*HELD, other])], 100) == []
 
 
-def test_several_passes_show_their_main_guarantees_and_count_the_rest():
-    lines = what_held([row("a", HELD), row("failed", []), row("b", HELD)], 100)
-    assert lines[-3:] == [
-        "What held in b, on 3 nodes in containers, without faults:",
-        "  post/a new checker  30 parcels arrived",
-        "  and 1 more guarantee in its report",
+def test_several_passes_share_one_list_of_checkers():
+    lines = what_held([row("a", HELD), row("failed", []), row("b", HELD[:2])], 100)
+    assert lines == ["", "What held, and in how many of the 2 passes: post/a new checker (1), exits (2)"]
+
+
+def test_simulated_situations_do_not_hide_what_the_real_runs_lack():
+    rows = [
+        row("sweep", HELD) | {"is_simulated": True, "situations": {"rain": 9, "snow": 4, "hail": 0}},
+        row("real", HELD) | {"is_simulated": False, "situations": {"rain": 2, "snow": 0, "hail": 0}},
+        row("failed", []) | {"is_simulated": False, "situations": {"hail": 1}},
     ]
-    assert len(lines) == 8
-
-
-def test_many_passes_point_to_their_reports():
-    lines = what_held([row("a", HELD)] * (MAX_PASSES_SHOWN + 1), 100)
-    assert lines == ["", "The report of each of the 13 passes says what held."]
+    assert what_occurred(rows, 100) == [
+        "Occurred (simulated + real): rain (9+2), snow (4+0)",
+        "Did not occur in a real run: snow",
+        "Did not occur: hail",
+    ]
 
 
 def test_only_outcomes_that_occurred_are_explained():

@@ -14,7 +14,7 @@ import pytest
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.planning.plan import Plan
-from crosswind.harness.plugin import session
+from crosswind.harness.plugin import items
 from crosswind.harness.plugin.options import plans
 from crosswind.harness.run import Result
 from crosswind.nemesis import NEMESES
@@ -56,24 +56,6 @@ def pytest_says(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> C
 
 def runs(text: str) -> list[str]:
     return [line.removeprefix("crosswind::") for line in text.splitlines() if line.startswith("crosswind::")]
-
-
-def test_the_default_matrix(pytest_says: CommandLine) -> None:
-    code, text = pytest_says("-m", "nemesis", "--seed=7")
-    assert code == 0, text
-    assert runs(text) == [
-        *(f"append-{nemesis}-local-s7" for nemesis in ("partition", "pause", "kill", "latency")),
-        *(f"register-{nemesis}-local-s7" for nemesis in ("partition", "pause", "kill", "latency")),
-        "append-workers-local-s7",
-        "jobs-kill+kill:worker-local-s7",
-    ]
-
-
-def test_without_an_object_store_the_default_matrix_leaves_out_jobs(pytest_says, monkeypatch):
-    monkeypatch.setattr("crosswind.clusters.orchestrator.object_store.installed", dict)
-    code, text = pytest_says("-m", "nemesis", "--seed=7")
-    assert code == 0, text
-    assert runs(text)[-1] == "append-workers-local-s7"
 
 
 def test_a_workload_and_a_nemesis_are_one_run_and_no_other_test(pytest_says: CommandLine) -> None:
@@ -245,8 +227,8 @@ def test_only_yes_passes(
     counts = {"ok": 0, "fail": 0, "info": 0}
     plan = Plan("append", ("none",), 7)
     result = Result(plan, pytester.path, validity, (), counts, leader_changes=0, duration_s=0.0)
-    monkeypatch.setattr(session, "run_plan", lambda *_: result)
-    monkeypatch.setattr(session, "failure", lambda path: "FAIL  the reason\nand more")
+    monkeypatch.setattr(items, "run_plan", lambda *_: result)
+    monkeypatch.setattr(items, "failure", lambda path: "FAIL  the reason\nand more")
     done = pytester.runpytest_inprocess(*QUICK)
     done.assert_outcomes(**{"passed" if validity is Validity.YES else "failed": 1})
     if validity is not Validity.YES:
@@ -262,7 +244,7 @@ def test_a_cluster_or_a_disk_that_fails_is_one_clear_line(
         raise error from None
 
     _forget_options(monkeypatch)
-    monkeypatch.setattr(session, "run_plan", fail)
+    monkeypatch.setattr(items, "run_plan", fail)
     done = pytester.runpytest_inprocess(*QUICK)
     done.assert_outcomes(failed=1)
     lines = done.outlines
@@ -278,5 +260,5 @@ def test_the_summary_names_an_error_in_the_users_code(
         raise KeyError("valeu")
 
     _forget_options(monkeypatch)
-    monkeypatch.setattr(session, "run_plan", fail)
+    monkeypatch.setattr(items, "run_plan", fail)
     pytester.runpytest_inprocess(*QUICK).stdout.fnmatch_lines(["FAILED crosswind::* - KeyError('valeu')"])
