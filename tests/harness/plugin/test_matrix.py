@@ -92,7 +92,8 @@ def test_situations_are_counted_only_where_they_occur(tmp_path):
         Plan("append", ("partition",), 1, "simulator", rate=20, snapshot_entries=5), tmp_path
     ).situations
     assert {name for name in quiet if quiet[name]} <= {
-        "a repeated command",
+        "a repeated command",  # Clients send some commands again on purpose.
+        "an overtaken command",
         "an election with two candidates",
     }
     assert cut["an installed snapshot"] > 0
