@@ -315,7 +315,10 @@ class HasDisks(ABC):
 
         for node in nodes:
             await self.disks.arm(node, points)
-        if await until(any_is_blocked, SYNC_WITHIN_S, POLL_S / 2, what="a node to sync a file"):
+        is_blocked: bool = await until(
+            any_is_blocked, SYNC_WITHIN_S, POLL_S / 2, what="a node to sync a file"
+        )
+        if is_blocked:
             await asyncio.sleep(HOLD_S)
         return await self.disks.disarm(nodes)
 

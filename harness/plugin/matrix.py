@@ -60,7 +60,7 @@ JOB_SEEDS = 10
 # three others.
 FULL_LOAD_EVERY = 12
 # One seed in this many stops workers for long enough that the leader must notice.
-WORKERS_EVERY = 24
+WORKERS_EVERY = 12
 # The sweeps of neighbouring seeds share no run.
 SEEDS_APART = 1000
 
@@ -146,8 +146,10 @@ def _raft_plan(seed: int) -> Plan:
     if position == FULL_LOAD_EVERY - 1:
         workload = ("append", "register")[turn % 2]
         return Plan(workload, ("partition", "kill"), seed, SIMULATOR, snapshot_entries=100)
-    if seed % WORKERS_EVERY == WORKERS_EVERY // 4:
-        return replace(plan, nemeses=("workers", "kill"), snapshot_entries=25)
+    if seed % WORKERS_EVERY == WORKERS_EVERY // 2:
+        # After a pause, a node leads again with what it knew before. After a kill, it has only its log.
+        outage = ("pause", "kill")[seed // WORKERS_EVERY % 2]
+        return replace(plan, nemeses=("workers", outage), rate=2.0, snapshot_entries=25)
     return plan
 
 
