@@ -175,6 +175,8 @@ class Orchestrator(System[Clouds]):
             options["jobs"] = True
         if plan.snapshot_entries is not None:
             options["env"] = {"RAFT_SNAPSHOT_ENTRIES": str(plan.snapshot_entries)}
+        if plan.cluster == "local" and plan.nodes > 1:
+            options["records_raft"] = True
         return CLUSTERS[plan.cluster](
             plan.seed,
             nodes=plan.nodes,
