@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
 
+from crosswind.clusters.machine import namespaces
 from crosswind.clusters.process.child import end_with_parent, fork_below_reaper
 from crosswind.clusters.process.template import DONE, Fork
 
@@ -84,17 +85,11 @@ def _source_versions() -> list[int]:
 def _run_node(fork: Fork) -> None:
     _show_in_proc(fork.argv, os.environ)
     for namespace in fork.namespaces:
-        _join(namespace)
+        namespaces.join(namespace)
     os.chdir(fork.cwd)
     _python, _flag, module, *arguments = fork.argv
     sys.argv[1:] = arguments
     runpy.run_module(module, run_name="__main__", alter_sys=True)
-
-
-def _join(namespace: str) -> None:
-    with Path(namespace).open("rb") as file:
-        if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), 0) != 0:
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), namespace)
 
 
 def _show_in_proc(argv: Sequence[str], env: Mapping[str, str]) -> None:
