@@ -37,11 +37,9 @@ def main() -> None:
         os.dup2(descriptor, standard)
         os.close(descriptor)
     fields, env = json.loads(request)
-    os.environ.clear()
-    os.environ.update(env)
     fork_below_reaper(reaper_socket, keep_fds, None)
     os.close(reaper_socket)
-    _run_node(Fork(**fields))
+    _run_node(Fork(**fields), env)
 
 
 def _import_all(modules: Sequence[str]) -> None:
@@ -82,8 +80,10 @@ def _source_versions() -> list[int]:
     return [Path(file).stat().st_mtime_ns for file in files if file]
 
 
-def _run_node(fork: Fork) -> None:
-    _show_in_proc(fork.argv, os.environ)
+def _run_node(fork: Fork, env: Mapping[str, str]) -> None:
+    os.environ.clear()
+    os.environ.update(env)
+    _show_in_proc(fork.argv, env)
     for namespace in fork.namespaces:
         namespaces.join(namespace)
     os.chdir(fork.cwd)

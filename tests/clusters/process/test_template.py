@@ -70,6 +70,7 @@ def test_forked_nodes_are_processes_of_their_own(tmp_path):
             }
             assert list(filter(None, process.cmdline())) == COMMAND
             assert process.environ()["NAME"] == "a"
+            assert "NAME" not in process.parent().environ()
             assert process.num_fds() == 3
 
             family = psutil.Process(supervisor.pid).children(recursive=True)
