@@ -25,6 +25,7 @@ from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import Schedule, draw
 from crosswind.nemesis.swarm import OF_DISKS
 from crosswind.system.orchestrator.mutants import planted
+from crosswind.workloads.jobs import Jobs
 
 # CPU seconds after which one event counts as an endless loop.
 ENDLESS_S = 10.0
@@ -112,6 +113,8 @@ def run_in_simulator(trial: Trial, cluster: SimCluster, logs: Path | None) -> No
     # A run with more events than this limit counts as endless. A higher rate needs more events.
     loop.most_events = min(loop.most_events, int(EVENTS + EVENTS_PER_OPERATION * rate))
     trial.keys = cluster.knobs.keys or None
+    if trial.plan.has_jobs and not cluster.knobs.varies_jobs:
+        trial.create_workload = lambda word, keys: Jobs(keys)
     trial.prepare(cluster)
     with planted(trial.plan.mutant), _endless_loops_ended(cluster):
         loop.run_until_complete(trial.run(cluster, logs))

@@ -191,6 +191,8 @@ class Trial:
         self.abandoned = False
         # How many lists or registers the clients use at a time. None means the workload's default.
         self.keys: int | None = None
+        # Creates a workload from its name and `keys`. The replay of an older run needs the workload of that time.
+        self.create_workload = self._system.workload
         # This is called when all is recorded, while the cluster still runs. It gets the error that ended the run early.
         self.before_stop: Callable[[Cluster, BaseException | None], Awaitable[None]] | None = None
 
@@ -373,7 +375,7 @@ class Trial:
         clients = self._system.clients(cluster)
         first_load = None
         for name in plan.workloads:
-            workload = self._system.workload(name, plan.keys or self.keys)
+            workload = self.create_workload(name, plan.keys or self.keys)
             if plan.system != ORCHESTRATOR:
                 workload.vary(plan.shape)
             load = Load(plan, workload, cluster, self.recorder, clients, first=first_load)

@@ -144,9 +144,8 @@ class Jobs(Workload):
             if self._sent_since_acceptance <= RETRIES_PER_OUTAGE:
                 self._unanswered.add(job)
 
-        submit = client.submit_failing if submission.get("fails") else client.submit
         try:
-            await submit(job, list(submission["records"]))
+            await self._send(client, submission)
         except Fail:
             if is_new:
                 self._open.pop(job, None)
@@ -156,6 +155,10 @@ class Jobs(Workload):
         self._sent_since_acceptance = 0
         # A read may have found no such job while the submission was under way.
         self._open[job] = None
+
+    async def _send(self, client: Any, submission: Submission) -> None:
+        submit = client.submit_failing if submission.get("fails") else client.submit
+        await submit(submission["job"], list(submission["records"]))
 
     def first_reads(self) -> Sequence[Operation]:
         """Ask for the first jobs, which have the same names in every run. Outputs may outlast their scheduler."""

@@ -122,7 +122,7 @@ CLASSICS: dict[str, Classic] = {
             "jobs",
             "accepted jobs end, with each record in their output once",
             jobs,
-            answers=frozenset({"submit", "state", "output", "attempts"}),
+            answers=frozenset({"submit", "state", "output", "attempts", "list", "cancel", "submit-invalid"}),
             returns={
                 "state": field_of("state"),
                 "output": field_of("records"),

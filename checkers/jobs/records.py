@@ -5,6 +5,13 @@
     output    {"job": "j7"} -> also "records": a list in any order, or null if the job has no output
     attempts  {"job": "j7"} -> also "attempts": a list of Attempt
 
+Runs of the orchestrator have three more:
+
+    list            like `state`, but read from the list of all jobs
+    cancel          like `state`, after the request; also "is_too_late": whether only the publishing was left
+    submit-invalid  {"job": "j0", "flaw": "no reducer"} -> also "refusal": the reason, or null if it was accepted
+
+A `submit` has "max_attempts" if the system promises to try a task so often before it gives the job up.
 A `submit` has "final": true if it came after all faults, when all jobs of the load had ended. Its job must succeed.
 A `state` has "waited_s" if its client had already waited so many seconds for the job, after the last fault.
 """
@@ -33,6 +40,9 @@ class Submission(TypedDict):
     records: list[int]
     fails: NotRequired[bool]
     final: NotRequired[bool]
+    max_attempts: NotRequired[int]
+    # The keyword arguments with which the orchestrator's client builds an unusual job.
+    variant: NotRequired[dict[str, Any]]
 
 
 class Attempt(TypedDict):
@@ -76,6 +86,7 @@ class Job:
     submissions: with any outcome; empty if clients only asked for the job
     output_errors: those reads of its output that did not succeed
     attempts:    what the system last told about them; None if it never did
+    cancels:     with any outcome. Those that were answered are also among `states`
     """
 
     name: str
@@ -84,6 +95,30 @@ class Job:
     outputs: list[Answered] = field(default_factory=list)
     output_errors: list[Call] = field(default_factory=list)
     attempts: list[Attempt] | None = None
+    cancels: list[Call] = field(default_factory=list)
+    invalid_submissions: list[Answered] = field(default_factory=list)
+
+    @property
+    def max_attempts(self) -> int | None:
+        return self.submissions[0].invoke.value.get("max_attempts") if self.submissions else None
+
+    @property
+    def is_slow(self) -> bool:
+        return any("slow_leases" in call.invoke.value.get("variant", ()) for call in self.submissions)
+
+    @property
+    def attempts_by_task(self) -> dict[str, list[Attempt]]:
+        by_task: dict[str, list[Attempt]] = {}
+        for attempt in sorted(self.attempts or (), key=lambda attempt: attempt["started_ns"] or 0):
+            by_task.setdefault(str(attempt["task"]), []).append(attempt)
+        return by_task
+
+    @property
+    def is_given_up(self) -> bool:
+        """Return whether the job has ended without success, although no client had asked for that."""
+        if self.end == CANCELLED and self.cancels:
+            return False
+        return self.end in (FAILED, CANCELLED) and not self.is_meant_to_fail
 
     @property
     def records(self) -> list[Any]:
@@ -129,6 +164,8 @@ def jobs_of(history: History) -> list[Job]:
         name = _job_name(call.invoke)
         if name not in jobs:
             jobs[name] = Job(name)
+        if call.invoke.f == "cancel":
+            jobs[name].cancels.append(call)
         if call.invoke.f == "submit":
             _add_submission(jobs[name], call)
         elif call.completion is not None and call.type == "ok":
@@ -161,12 +198,14 @@ def _add_submission(job: Job, call: Call) -> None:
 def _add_read(job: Job, read: Answered) -> None:
     op = read.done
     _job_name(op)
-    if op.f == "state" and "state" in op.value and read.state in (None, *STATES):
+    if op.f in ("state", "list", "cancel") and "state" in op.value and read.state in (None, *STATES):
         job.states.append(read)
     elif op.f == "output" and "records" in op.value and isinstance(op.value["records"], list | None):
         job.outputs.append(read)
     elif op.f == "attempts" and _are_attempts(op.value.get("attempts")):
         job.attempts = list(op.value["attempts"])
+    elif op.f == "submit-invalid" and op.value.keys() >= {"flaw", "refusal"}:
+        job.invalid_submissions.append(read)
     else:
         raise OperationError(
             op.index,

@@ -31,6 +31,8 @@ MAX_RECORDS_NAMED = 5
 
 def violations(job: Job, healed_ns: float) -> list[Anomaly]:
     """Return the first violation of each kind. healed_ns: when the last fault was healed"""
+    if accepted := next(_accepted_invalid(job), None):
+        return [accepted]
     # The other rules would only repeat that the job should not be there.
     if unasked := next(_unasked_job(job), None):
         return [unasked]
@@ -43,6 +45,8 @@ def violations(job: Job, healed_ns: float) -> list[Anomaly]:
         *_lost_job(job),
         *_wrong_states(job),
         *_stuck_job(job, healed_ns),
+        *_ignored_cancel(job),
+        *_given_up(job, healed_ns),
     ):
         first_of_kind.setdefault(anomaly.kind, anomaly)
     return list(first_of_kind.values())
@@ -167,6 +171,44 @@ def _stuck_job(job: Job, healed_ns: float) -> Iterator[Anomaly]:
             yield _anomaly("stuck-job", message, read, submission)
 
 
+def _accepted_invalid(job: Job) -> Iterator[Anomaly]:
+    for answer in job.invalid_submissions:
+        if answer.done.value["refusal"] is None:
+            message = (
+                f"{_name_with_asker(answer)} of {job.name} was accepted, with {answer.done.value['flaw']}"
+            )
+            yield _anomaly("invalid-job-accepted", message, answer)
+
+
+def _ignored_cancel(job: Job) -> Iterator[Anomaly]:
+    for read in job.seen_as(PENDING, RUNNING):
+        if read.invoke.f == "cancel" and not read.done.value.get("is_too_late"):
+            yield _anomaly("ignored-cancel", f"{_saw(job, read)}, although it was not publishing yet", read)
+
+
+def _given_up(job: Job, healed_ns: float) -> Iterator[Anomaly]:
+    """Yield an anomaly if a job was given up although the system had promised to run it, and could."""
+    if job.max_attempts is None:
+        return
+    for read in job.seen_as(CANCELLED):
+        if not any(call.type != "fail" and call.invoke.time_ns <= read.done.time_ns for call in job.cancels):
+            yield _anomaly("given-up-job", f"{_saw(job, read)}, but no client had cancelled it", read)
+
+    if job.end != FAILED or job.is_meant_to_fail or job.attempts is None:
+        return
+    read = job.seen_as(FAILED)[0]
+    attempts = max(job.attempts_by_task.values(), key=len, default=[])
+    fault_free_count = sum((attempt["started_ns"] or 0) > healed_ns for attempt in attempts)
+    if len(attempts) < job.max_attempts:
+        reason = f"no task had more than {len(attempts)} of its {job.max_attempts} attempts"
+    elif fault_free_count > job.max_attempts / 2:
+        # Faults may use up most attempts, and their effects may outlast them for a few more.
+        reason = f"{fault_free_count} attempts of {attempts[0]['task']} met no fault"
+    else:
+        return
+    yield _anomaly("given-up-job", f"{_saw(job, read)}, although its program is correct and {reason}", read)
+
+
 def _first_before(candidates: Sequence[Answered], read: Answered) -> Answered | None:
     return next((candidate for candidate in candidates if candidate.precedes(read)), None)
 
@@ -195,7 +237,7 @@ def _saw(job: Job, read: Answered) -> str:
     name = _name_with_asker(read)
     if read.invoke.f == "submit":
         return f"{name} of {job.name} was accepted"
-    if read.invoke.f == "state":
+    if read.invoke.f != "output":
         return (
             f"{name} showed {job.name} as {read.state}" if read.state else f"{name} found no job {job.name}"
         )

@@ -17,6 +17,7 @@ from crosswind.checkers.jobs.exposure import (
 )
 from crosswind.checkers.jobs.records import CANCELLED, ENDED, FAILED, STATES, SUCCEEDED, Job, jobs_of
 from crosswind.checkers.jobs.rules import violations
+from crosswind.checkers.jobs.situations import situations
 from crosswind.checkers.verdict import Verdict, conclude
 from crosswind.checkers.words import count
 
@@ -79,6 +80,7 @@ def jobs(history: History) -> Verdict:
             "running_known_from": "attempts" if exposure.by_attempts else "states",
             "faults_that_met_a_task": exposure.faults,
             "jobs_met_by_a_fault": len(exposure.jobs),
+            "situations": situations(all_jobs),
         },
     )
 
@@ -122,7 +124,8 @@ def _given_up_without_fault(submitted: Sequence[Job], faults_began_ns: float) ->
     names = [
         job.name
         for job in submitted
-        if not (job.is_meant_to_fail or job.is_final)
+        if job.is_given_up
+        and not job.is_final
         and any(read.done.time_ns < faults_began_ns for read in job.seen_as(FAILED, CANCELLED))
     ]
     if names:
@@ -211,7 +214,7 @@ def _why_unexposed(exposure: Exposure) -> str:
 
 def _warnings(submitted: Sequence[Job], exposure: Exposure, faults: Sequence[Period]) -> Iterator[str]:
     # A scheduler may give up on a job, so this is no violation. But its user will want to know.
-    given_up = [job for job in submitted if job.end not in (None, SUCCEEDED) and not job.is_meant_to_fail]
+    given_up = [job for job in submitted if job.is_given_up]
     if given_up:
         yield f"the system gave up {count(len(given_up), 'job')} that could have succeeded, such as {given_up[0].name}"
     mistimed_count = sum(is_mistimed(job, attempt) for job in submitted for attempt in job.attempts or ())

@@ -71,6 +71,8 @@ The numbers are sections of Raft's paper.
 - message-storm: a simulated second has at most 5,000 events, plus 50 for each operation. A snapshot is not sent five
   times within a second.
 - silent-worker: a worker sends heartbeats, and soon tries again after a failed one.
+- job-client, job-worker, job-scheduler, job-limits: that part of the code for jobs passes its drill
+  (clusters/orchestrator/simulation/drills/).
 - workers-offline: after the last fault the leader considers every worker online.
 - no-recovery, no-final-reads, not-settled: after the last fault, the cluster responds and all nodes catch up.
   The message names the node that failed to do so, and that node's first error.

@@ -92,6 +92,18 @@ class RemoteJobOperations:
     async def submit_failing(self, job: str, records: Sequence[int]) -> None:
         await self._call("submit_failing", job, records)
 
+    async def submit_variant(self, job: str, records: Sequence[int], variant: Mapping[str, Any]) -> None:
+        await self._call("submit_variant", job, records, variant)
+
+    async def submit_invalid(self, job: str, flaw: str) -> Any:
+        return await self._call("submit_invalid", job, flaw)
+
+    async def cancel(self, job: str) -> Any:
+        return await self._call("cancel", job)
+
+    async def listed_state(self, job: str) -> Any:
+        return await self._call("listed_state", job)
+
     async def state(self, job: str) -> Any:
         return await self._call("state", job)
 

@@ -21,11 +21,16 @@ from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import observer, sites
 from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.simulation.draws import Draws
-from crosswind.clusters.orchestrator.simulation.executors import SimExecutor
+from crosswind.clusters.orchestrator.simulation.drills.run import drill_violations
+from crosswind.clusters.orchestrator.simulation.executors import (
+    FAILED_UPLOAD_EVERY,
+    RARELY_FAILED_UPLOAD_EVERY,
+    SimExecutor,
+)
 from crosswind.clusters.orchestrator.simulation.harms import POLL_S, Harms
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.simulation.network import Network, Pair
-from crosswind.clusters.orchestrator.simulation.node import BOOT_NS, SimNode, ledger_term, terms
+from crosswind.clusters.orchestrator.simulation.node import BOOT_NS, JOB_LEASE_S, SimNode, ledger_term, terms
 from crosswind.clusters.orchestrator.simulation.shell import ShellNode
 from crosswind.clusters.orchestrator.simulation.store import SimBucket
 from crosswind.clusters.orchestrator.simulation.stub import SimConversation, SimRegistry, SimStub
@@ -267,8 +272,11 @@ class SimCluster(Harms):
             self.exits.append({"node": node.name, "time_ns": self.loop.now_ns, "code": 4, "why": why})
 
     def finish(self) -> None:
-        """Check that the cluster has made progress since a fault last began or ended."""
+        """Check that the cluster has made progress since a fault last began or ended. After jobs, run their drills."""
         self._end_period()
+        if self.watching is not None and self.runs_jobs and self.knobs.varies_jobs:
+            for kind, message in drill_violations(self.seed):
+                self.watching.object(kind, message, self.loop.now_ns)
 
     def _term_at(self, node: str, index: int) -> int | None:
         return ledger_term(self._nodes[node], index)
@@ -365,7 +373,7 @@ class SimCluster(Harms):
             timeout_s=job_operations.TIMEOUT_S,
             converse=lambda node, _: self._conversation(site, node),
         )
-        return JobOperations(client, self.bucket, is_simulated=True)
+        return JobOperations(client, self.bucket, is_simulated=True, lease_s=JOB_LEASE_S)
 
     def _stub(self, site: str, name: str) -> SimStub:
         if (site, name) not in self._stubs:
@@ -547,7 +555,12 @@ class SimCluster(Harms):
         elif self.runs_jobs:
             draws = Draws(self.seed, "executor", name, self.starts[name])
             conversations = {node: self._conversation(name, node) for node in self.nodes}
-            self._executors[name] = SimExecutor(name, self.cluster_id, conversations, self.bucket, draws)
+            failed_upload_every = (
+                FAILED_UPLOAD_EVERY if self.knobs.varies_jobs else RARELY_FAILED_UPLOAD_EVERY
+            )
+            self._executors[name] = SimExecutor(
+                name, self.cluster_id, conversations, self.bucket, draws, failed_upload_every
+            )
 
     def _kill_executor(self, name: str) -> None:
         if name in self._executors:

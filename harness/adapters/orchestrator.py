@@ -40,6 +40,7 @@ from crosswind.system.orchestrator.mutants import ALL_MUTANTS, MutantError, reso
 from crosswind.system.orchestrator.operations import Carrier, Operations
 from crosswind.workloads import WORKLOADS
 from crosswind.workloads.jobs import Jobs
+from crosswind.workloads.varied_jobs import VariedJobs
 from crosswind.workloads.workload import Workload
 
 # Only older programs read this. harness/plugin/matrix.py has the default runs.
@@ -154,7 +155,7 @@ class Orchestrator(System[Clouds]):
                 raise PlanError(str(error)) from None
 
     def workload(self, word: str, keys: int | None) -> Workload:
-        return WORKLOADS[word](keys)
+        return VariedJobs(keys) if word == Jobs.name else WORKLOADS[word](keys)
 
     def nemesis(self, name: str) -> Nemesis:
         return NEMESES[name]

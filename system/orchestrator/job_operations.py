@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import io
 import json
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import accumulate, pairwise
 from typing import Any, TypeVar
 
+from crosswind.system.orchestrator.job_variants import FLAWED_FIELDS
 from crosswind.system.orchestrator.jobs import records
-from crosswind.system.orchestrator.jobs.client import JobClient, NoSuchJob, Refused, Unresolved
+from crosswind.system.orchestrator.jobs.client import JobClient, NoSuchJob, Refused, Rejected, Unresolved
 from crosswind.system.orchestrator.mapreduce.bucket import Bucket
 from crosswind.system.orchestrator.object_client import BUCKET
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
@@ -24,18 +25,24 @@ RECORDS_PER_SPLIT = 2
 REDUCERS = 2
 # What each record costs in `map` and in `reduce`, so that faults meet running tasks.
 DELAY_S = 0.1
+# The default of JOB_LEASE_S.
+LEASE_S = 5.0
 
 
 class JobOperations:
     """An adapter that translates the workload's operations into requests to the leader and to the store.
 
     is_simulated: whether time is virtual. Then the store never blocks, and the nodes' wall clock is the run's clock
+    lease_s:      the cluster's lease, by which a slow task is measured
     ask_twice:    whether to send each submission again after its answer
     """
 
     uncertain: tuple[type[Exception], ...] = (Unresolved,)
 
-    def __init__(self, client: JobClient, bucket: Bucket, *, is_simulated: bool = False) -> None:
+    def __init__(
+        self, client: JobClient, bucket: Bucket, *, is_simulated: bool = False, lease_s: float = LEASE_S
+    ) -> None:
+        self._lease_s = lease_s
         self._client = client
         self._bucket = bucket
         self._is_simulated = is_simulated
@@ -50,10 +57,48 @@ class JobOperations:
         await self._client.close()
 
     async def submit(self, job: str, job_records: Sequence[int]) -> None:
-        await self._submit(job, job_records, {})
+        await self._submit(job, job_records)
 
     async def submit_failing(self, job: str, job_records: Sequence[int]) -> None:
-        await self._submit(job, job_records, {"fail_at": str(job_records[-1])})
+        await self._submit(job, job_records, failure="fail_at")
+
+    async def submit_variant(self, job: str, job_records: Sequence[int], variant: Mapping[str, Any]) -> None:
+        """Submit an unusual job. variant: the keyword arguments of `_submit`"""
+        await self._submit(job, job_records, **variant)
+
+    async def submit_invalid(self, job: str, flaw: str) -> str | None:
+        """Submit a job that has one of FLAWS. Return why it was refused, or None if it was accepted."""
+        fields: dict[str, Any] = {
+            "id": job,
+            "program": {"builtin": "records"},
+            "bucket": BUCKET,
+            "reducers": 1,
+        }
+        fields.update(FLAWED_FIELDS[flaw])
+        # Any node refuses most flaws by itself. But checkers take each success as proof that a leader was serving.
+        await self._get(job)
+        try:
+            await self._ask(self._client.submit(pb.JobSpec(**fields)))
+        except Rejected as error:
+            return str(error)
+        return None
+
+    async def cancel(self, job: str) -> dict[str, Any]:
+        """Cancel a job. Return its state after that, and whether all its maps and reduces had finished."""
+        try:
+            found = await self._ask(self._client.cancel(job))
+        except NoSuchJob:
+            return {"state": None}
+        is_too_late = all(phase.finished_tasks == phase.tasks for phase in found.phases[:-1])
+        return {"state": records.job_state_name(found.state), "is_too_late": is_too_late}
+
+    async def listed_state(self, job: str) -> str | None:
+        """Return a job's state as the list of all jobs shows it."""
+        listing = await self._ask(self._client.list())
+        for found in listing.jobs:
+            if found.spec.id == job:
+                return records.job_state_name(found.state)
+        return await self.state(job) if listing.omitted else None
 
     async def state(self, job: str) -> str | None:
         found = await self._get(job)
@@ -72,8 +117,20 @@ class JobOperations:
             return []
         return [self._describe(task, attempt) for task in found.tasks for attempt in task.attempts]
 
-    async def _submit(self, job: str, job_records: Sequence[int], arguments: dict[str, str]) -> None:
-        """Upload the records as lines of one object, and submit a job with a split for every few of them."""
+    async def _submit(
+        self,
+        job: str,
+        job_records: Sequence[int],
+        *,
+        reducers: int = REDUCERS,
+        failure: str | None = None,
+        slow_leases: float = 0,
+    ) -> None:
+        """Upload the records as lines of one object, and submit a job with a split for every few of them.
+
+        failure:     one of FAILURES, which happens at the last record
+        slow_leases: for how many leases the last record keeps its task busy
+        """
         # A run may use a cluster whose bucket also has the user's objects. The prefix keeps the run's uploads apart.
         key = f"uploads/workload/{job}"
         lines = [f"{record}\n".encode() for record in job_records]
@@ -82,13 +139,17 @@ class JobOperations:
         # A split is a range of the object's bytes. A new split begins after every RECORDS_PER_SPLIT lines.
         *line_starts, size_bytes = [0, *accumulate(map(len, lines))]
         boundaries = [*line_starts[::RECORDS_PER_SPLIT], size_bytes]
-        delays = {"map_delay_s": str(DELAY_S), "reduce_delay_s": str(DELAY_S)}
+        arguments = {"map_delay_s": str(DELAY_S), "reduce_delay_s": str(DELAY_S)}
+        if failure:
+            arguments[failure] = str(job_records[-1])
+        if slow_leases:
+            arguments |= {"slow_at": str(job_records[-1]), "slow_s": f"{slow_leases * self._lease_s:g}"}
         spec = pb.JobSpec(
             id=job,
-            program=pb.Program(builtin="records", arguments=json.dumps(delays | arguments)),
+            program=pb.Program(builtin="records", arguments=json.dumps(arguments)),
             bucket=BUCKET,
             splits=[pb.Split(key=key, start=start, end=end) for start, end in pairwise(boundaries)],
-            reducers=REDUCERS,
+            reducers=reducers,
         )
         await self._ask(self._client.submit(spec))
         if self.ask_twice:
@@ -103,14 +164,14 @@ class JobOperations:
         except NoSuchJob:
             return None
 
-    async def _ask(self, call: Awaitable[pb.Job]) -> pb.Job:
+    async def _ask(self, call: Awaitable[T]) -> T:
         try:
-            job = await call
+            answer = await call
         except (Refused, Unresolved) as error:
             self.node = error.node
             raise
         self.node = self._client.node
-        return job
+        return answer
 
     async def _use_store(self, work: Callable[[], T]) -> T:
         """Run blocking requests to the store. Raises Refused, since none of them changes a job."""

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from crosswind.checkers.verdict import Validity
+from crosswind.clusters.orchestrator.simulation import knobs
+from crosswind.harness import simulation
 from crosswind.harness.cli import main
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
@@ -46,6 +48,14 @@ def test_a_seed_with_jobs_takes_the_same_steps_each_time():
     assert first.findings == ()
     assert not first.vacuous
     assert first.trace_hash == second.trace_hash
+
+
+@pytest.mark.slow
+def test_a_run_that_was_stored_before_jobs_varied_repeats():
+    plan = CORRECT.plan(3)
+    stored = simulation.tuning(plan).knobs.to_json()
+    del stored["varies_jobs"]
+    assert probe(plan, tuning=knobs.Tuning(knobs.from_json(stored))).trace_hash == 9791636611079211782
 
 
 @pytest.mark.slow

@@ -31,7 +31,9 @@ STORE_MS = (5, 150)
 STRAGGLER_EVERY = 25
 STRAGGLER_MS = (1000, 4000)
 # One in so many uploads ends with an error. Half of these have stored their object all the same.
-FAILED_UPLOAD_EVERY = 40
+FAILED_UPLOAD_EVERY = 12
+# The same for stored runs without the knob `varies_jobs`.
+RARELY_FAILED_UPLOAD_EVERY = 40
 # After one in so many uploads the whole worker stalls, as when it swaps, and often for longer than its lease.
 STALL_EVERY = 40
 STALL_MS = (1000, 3000)
@@ -50,6 +52,7 @@ class SimExecutor:
         conversations: Mapping[str, SimConversation],
         bucket: SimBucket,
         draws: Draws,
+        failed_upload_every: int = RARELY_FAILED_UPLOAD_EVERY,
     ) -> None:
         self._gate = _Gate()
         pausable: dict[str, Any] = {
@@ -58,7 +61,7 @@ class SimExecutor:
         }
         addresses = {node: node for node in conversations}
         leader = WorkClient(addresses, cluster_id=cluster_id, converse=lambda node, _: pausable[node])
-        self._children = _SimChildren(bucket, draws, self._gate)
+        self._children = _SimChildren(bucket, draws, self._gate, failed_upload_every)
         self._task = asyncio.create_task(Executor(worker, leader, self._children, accepts_code=False).run())
 
     def pause(self) -> None:
@@ -106,7 +109,8 @@ class _PausableConversation:
 class _SimChildren(Children):
     """Runs each attempt as a task of the virtual loop."""
 
-    def __init__(self, bucket: SimBucket, draws: Draws, gate: _Gate) -> None:
+    def __init__(self, bucket: SimBucket, draws: Draws, gate: _Gate, failed_upload_every: int) -> None:
+        self._failed_upload_every = failed_upload_every
         self._bucket = bucket
         self._draws = draws
         self._gate = gate
@@ -144,8 +148,11 @@ class _SimChildren(Children):
     async def _attempt(self, assignment: pb.Assignment, outcome: asyncio.Future[Outcome]) -> None:
         is_straggler = self._draws.below(STRAGGLER_EVERY) == 0
         await self._take(STRAGGLER_MS if is_straggler else COMPUTE_MS)
+        if slow_s := self._slow_s(assignment):
+            await asyncio.sleep(slow_s)
+            await self._gate.wait()
         notes = _Notes(self._bucket)
-        Attempt(_without_delays(assignment), notes, notes.report).run()
+        Attempt(_for_this_process(assignment), notes, notes.report).run()
 
         for step in notes.steps:
             if isinstance(step, pb.Result):
@@ -157,10 +164,17 @@ class _SimChildren(Children):
                     outcome.set_result(pb.Failure(message="the object store did not answer in time"))
                 return
 
+    def _slow_s(self, assignment: pb.Assignment) -> float:
+        """Return how long the built-in job `records` would sleep at the slow record in this attempt's split."""
+        arguments = json.loads(assignment.program.arguments or "{}")
+        split = assignment.split
+        lines = self._bucket.contents.get(split.key, b"")[split.start : split.end].decode().splitlines()
+        return float(arguments["slow_s"]) if arguments.get("slow_at") in lines else 0.0
+
     async def _change_store(self, change: Callable[[], None]) -> bool:
         """Let a request to the store take its time. Return whether the store has confirmed it."""
         await self._take(STORE_MS)
-        is_confirmed = self._draws.below(FAILED_UPLOAD_EVERY) != 0
+        is_confirmed = self._draws.below(self._failed_upload_every) != 0
         # A request that the store has not confirmed still takes effect in half of the cases.
         if is_confirmed or self._draws.below(2):
             change()
@@ -196,11 +210,13 @@ class _Notes:
         self.steps.append(outcome)
 
 
-def _without_delays(assignment: pb.Assignment) -> pb.Assignment:
-    """Return the assignment without the arguments that make the built-in job `records` sleep in real time."""
+def _for_this_process(assignment: pb.Assignment) -> pb.Assignment:
+    """Return the assignment without the arguments that make the built-in job `records` sleep in real time, or exit."""
     arguments = json.loads(assignment.program.arguments or "{}")
-    arguments.pop("map_delay_s", None)
-    arguments.pop("reduce_delay_s", None)
+    for name in ("map_delay_s", "reduce_delay_s", "slow_s"):
+        arguments.pop(name, None)
+    if "exit_at" in arguments:
+        arguments["fail_at"] = arguments.pop("exit_at")
     changed = pb.Assignment()
     changed.CopyFrom(assignment)
     changed.program.arguments = json.dumps(arguments)

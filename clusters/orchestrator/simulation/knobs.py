@@ -66,6 +66,7 @@ class Knobs:
     shell:           whether the replicas use the real asyncio code and the real log instead of simulated ones
     shares_silence:  whether leaders record in the log that a worker has stopped sending heartbeats. It is off for runs
                      that were saved without this setting, so that they replay exactly
+    varies_jobs:     whether `jobs` does all that a user can, and drills follow it. It is off in the same way
     """
 
     max_batch: int = 64
@@ -83,6 +84,7 @@ class Knobs:
     tick_ms: int = 60_000
     shell: bool = False
     shares_silence: bool = True
+    varies_jobs: bool = True
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -132,8 +134,8 @@ def from_json(said: Any) -> Knobs:
             raise KnobError(f"knob {name} is {said[name]!r}, which is out of range")
     if not knob_values:  # An empty object asks for today's defaults.
         return Knobs()
-    # Saved knobs that lack `shares_silence` are older than that feature, so they must replay with it turned off.
-    arguments: Any = {"shares_silence": False} | knob_values
+    # Saved knobs that lack one of these are older than its feature, so they must replay with it turned off.
+    arguments: Any = {"shares_silence": False, "varies_jobs": False} | knob_values
     return Knobs(**arguments)
 
 

@@ -43,6 +43,20 @@ def attempts(started_ms, ended_ms, worker="w1"):
     )
 
 
+def cancel(start_ms, seen, type="ok", **more):
+    return did("cancel", {"job": "j1"}, start_ms, {"state": seen, **more}, type=type)
+
+
+def invalid(refusal):
+    return did("submit-invalid", {"job": "j0", "flaw": "no reducer"}, 0, {"refusal": refusal})
+
+
+def expired_attempts(starts_ms):
+    attempt = {"task": "t", "worker": "w1", "outcome": "expired", "ended_ns": None}
+    answer = [attempt | {"started_ns": start_ms * MS} for start_ms in starts_ms]
+    return did("attempts", {"job": "j1"}, 900, {"attempts": answer})
+
+
 def judged(*calls, faults=()):
     return jobs(History(ops(*calls, faults=faults)))
 
@@ -69,6 +83,13 @@ TWINS = [
     ("refused-job-exists", [submit(0, type="fail"), state(10, "running"), submit(20)], submit(10)),
     ("phantom-job", [state(10, "pending"), submit(20)], submit(11)),
     ("stuck-job", [submit(0), state(9000, "running", waited_s=5)], state(9000, "running")),
+    ("lost-job", [submit(0), did("list", {"job": "j1"}, 10, {"state": None})], state(10, "pending")),
+    ("job-went-back", [submit(0), cancel(10, "cancelled"), state(20, "running")], state(20, "cancelled")),
+    ("ignored-cancel", [submit(0), cancel(10, "running")], cancel(10, "running", is_too_late=True)),
+    ("invalid-job-accepted", [invalid(None)], invalid("it has no reducer")),
+    ("given-up-job", [state(20, "cancelled"), submit(0, max_attempts=4)], submit(0)),
+    ("given-up-job", [submit(0, max_attempts=4), state(20, "cancelled"), cancel(9, None, "fail")],
+     cancel(9, None, "info")),
 ]  # fmt: skip
 
 
@@ -287,3 +308,30 @@ def test_errors_must_not_hide_the_outputs_of_many_jobs_that_have_just_succeeded(
         ]
     faults = fault(1, "kill", ["w1"], 40, 60) if has_fault else ()
     assert judged(*calls, faults=faults).valid == expected
+
+
+@pytest.mark.parametrize(
+    ("starts_ms", "kinds"),
+    [([20, 30, 40, 200], []), ([20, 30, 40], ["given-up-job"]), ([20, 200, 210, 220], ["given-up-job"])],
+)
+def test_a_job_may_be_given_up_only_if_faults_used_up_its_attempts(starts_ms, kinds):
+    calls = [submit(0, max_attempts=4), state(300, "failed"), expired_attempts(starts_ms)]
+    verdict = judged(*calls, faults=fault(1, "kill", ["w1"], 10, 100))
+    assert [anomaly.kind for anomaly in verdict.anomalies] == kinds
+
+
+def test_the_verdict_counts_the_situations_that_did_and_did_not_occur():
+    calls = [submit(0, max_attempts=4), cancel(50, "cancelled"), output(60, None), expired_attempts([10, 20])]
+    verdict = judged(*calls, invalid("it has no reducer"), *OTHER_SUCCESS)
+    assert verdict.valid == "yes"
+    assert verdict.warnings == ()
+    assert verdict.evidence["situations"] == {
+        "a repeated task": 1,
+        "a task that ran twice at once": 0,
+        "a repeated submission": 0,
+        "a failed job": 0,
+        "an expired lease": 2,
+        "a task longer than its lease": 0,
+        "a cancelled job": 1,
+        "a refused submission": 1,
+    }

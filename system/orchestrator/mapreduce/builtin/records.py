@@ -4,6 +4,7 @@ If the input's lines are unique, each must be in the output once, with the numbe
 a doubled one has a higher number or is there twice.
 """
 
+import os
 import time
 from collections.abc import Iterable, Iterator
 
@@ -13,16 +14,33 @@ ARGUMENTS = {
     "reduce_delay_s": "0",
     # A record at which `map` raises an exception, so that the job fails.
     "fail_at": "",
+    # The same for `reduce`, and a record at which the process of `map` exits without a word.
+    "fail_reduce_at": "",
+    "exit_at": "",
+    # A record for which `map` takes `slow_s` seconds more.
+    "slow_at": "",
+    "slow_s": "0",
 }
 
 
 def map(file: str, line: str) -> Iterator[tuple[str, int]]:
-    time.sleep(float(ARGUMENTS["map_delay_s"]))
+    _sleep("map_delay_s")
+    if line == ARGUMENTS["slow_at"]:
+        _sleep("slow_s")
+    if line and line == ARGUMENTS["exit_at"]:
+        os._exit(1)
     if line and line == ARGUMENTS["fail_at"]:
         raise ValueError("the job was told to fail at this record")
     yield line, 1
 
 
 def reduce(record: str, ones: Iterable[int]) -> int:
-    time.sleep(float(ARGUMENTS["reduce_delay_s"]))
+    _sleep("reduce_delay_s")
+    if record and record == ARGUMENTS["fail_reduce_at"]:
+        raise ValueError("the job was told to fail at this record")
     return sum(ones)
+
+
+def _sleep(argument: str) -> None:
+    if seconds := float(ARGUMENTS[argument]):
+        time.sleep(seconds)

@@ -1,0 +1,13 @@
+"""Drills: each runs one part of the real code for jobs against scripted peers, and checks each of its answers.
+
+A simulated cluster has time for about ten jobs. It never gets to a task's twentieth attempt, a full scheduler or a
+forgotten job. A drill has no network and no disks, so it gets there in a few milliseconds.
+
+run.py        runs all drills of a seed
+client.py     the drill of the client
+worker.py     the drill of a worker's executor
+limits.py     the drill of requests at and past each limit
+scheduler.py  the drill of a leader: it draws what clients and workers ask for
+audit.py      compares the leader's answers with model.py, and its decisions with timing.py
+leader.py     a real node whose follower and clocks are scripted
+"""

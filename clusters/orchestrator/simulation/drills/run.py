@@ -1,0 +1,32 @@
+"""Runs all drills of a seed."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+
+from crosswind.clusters.orchestrator.simulation.drills import client, limits, scheduler, worker
+from crosswind.clusters.orchestrator.simulation.drills.expect import DrillError
+
+# {the kind of its violations: a drill}
+DRILLS = {
+    "job-client": client.drill,
+    "job-worker": worker.drill,
+    "job-scheduler": scheduler.drill,
+    "job-limits": limits.drill,
+}
+
+
+def drill_violations(seed: int) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the message of each drill's first violation."""
+    for kind, drill in DRILLS.items():
+        try:
+            drill(Random(f"{seed}/drill/{kind}"))
+        except DrillError as error:
+            yield kind, f"in a drill, {error}"
+        except Exception as error:
+            frame = traceback.extract_tb(error.__traceback__)[-1]
+            location = f"{Path(frame.filename).name}:{frame.lineno}"
+            yield kind, f"in a drill, {location} raised {type(error).__name__}: {error}"

@@ -1,0 +1,98 @@
+"""The workload `jobs` as the orchestrator gets it: with all else that its users can do."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from random import Random
+from typing import Any
+
+from crosswind.checkers.jobs.records import RUNNING, Submission
+from crosswind.system.orchestrator.job_variants import FAILURES, FLAWS, TAKEN_ID
+from crosswind.workloads.jobs import NO_JOB, Jobs
+from crosswind.workloads.workload import Operation, Value
+
+# The shares of the reads of a state that become another operation.
+LISTS = 0.15
+INVALID_SUBMITS = 0.06
+# One in so many jobs is cancelled, mostly once it runs. This share of the reads of such a job cancel it in any state.
+CANCELLED_EVERY = 4
+FIRST_CANCELLED = 1
+UNTIMELY_CANCELS = 0.2
+# One in so many jobs has a task that outlasts a lease, and becomes a straggler. It occupies two of the four workers
+# for that time, so a short run has only one, and has it early.
+SLOW_EVERY = 40
+FIRST_SLOW = 2
+SLOW_LEASES = 1.3
+MAX_REDUCERS = 3
+# The manual promises that no job is given up before one of its tasks has had this many attempts.
+MAX_ATTEMPTS = 20
+
+
+class VariedJobs(Jobs):
+    """Also cancels and lists jobs, submits invalid ones, and varies their sizes, durations and failures."""
+
+    def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
+        super().__init__(keys, without)
+        # {a job to cancel: the state in which it was last seen}
+        self._to_cancel: dict[str, str | None] = {}
+        self._last_accepted: str | None = None
+
+    def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
+        f, value = super().draw(rng, reads_only=reads_only)
+        if f != "state":
+            return f, value
+        choice = rng.random()
+        if choice < LISTS:
+            return "list", value
+        if reads_only:
+            return f, value
+        if choice < LISTS + INVALID_SUBMITS:
+            flaw = rng.choice(FLAWS)
+            job = self._last_accepted if flaw == TAKEN_ID else NO_JOB
+            if job is not None:
+                return "submit-invalid", {"job": job, "flaw": flaw}
+        job = value["job"]
+        if job in self._to_cancel and (self._to_cancel[job] == RUNNING or rng.random() < UNTIMELY_CANCELS):
+            return "cancel", value
+        return f, value
+
+    def _draw_submission(self, rng: Random) -> Submission:
+        submission = super()._draw_submission(rng)
+        variant: dict[str, Any] = {"reducers": rng.randint(1, MAX_REDUCERS)}
+        position = len(self._submissions) + 1
+        if submission.get("fails"):
+            variant["failure"] = rng.choice(FAILURES)
+        elif position % SLOW_EVERY == FIRST_SLOW:
+            variant["slow_leases"] = SLOW_LEASES
+        elif position % CANCELLED_EVERY == FIRST_CANCELLED:
+            self._to_cancel[submission["job"]] = None
+        submission["variant"] = variant
+        return submission
+
+    def _new_submission(self, record_count: int) -> Submission:
+        submission = super()._new_submission(record_count)
+        submission["max_attempts"] = MAX_ATTEMPTS
+        return submission
+
+    async def call(self, client: Any, f: str, value: Value) -> Value:
+        job = value["job"]
+        if f == "submit-invalid":
+            return value | {"refusal": await client.submit_invalid(job, value["flaw"])}
+        if f == "list":
+            answer = value | {"state": await client.listed_state(job)}
+        elif f == "cancel":
+            answer = value | await client.cancel(job)
+        else:
+            answer = await super().call(client, f, value)
+        if job in self._to_cancel and "state" in answer:
+            self._to_cancel[job] = answer["state"]
+        return answer
+
+    async def _send(self, client: Any, submission: Submission) -> None:
+        job = submission["job"]
+        if "variant" in submission:
+            await client.submit_variant(job, submission["records"], submission["variant"])
+        else:
+            await super()._send(client, submission)
+        if job in self._recent:  # The scheduler may forget an old job, and its id is then free again.
+            self._last_accepted = job
