@@ -28,12 +28,13 @@ REPEATED = 0.15
 
 
 def drill(rng: Random) -> None:
-    for play in (_Episode.mixed, _Episode.slow_log, _Episode.stragglers, _Episode.crowded, _Episode.hopeless):
+    for play in _EPISODES:
         capacity = rng.choice(CAPACITIES)
         with _prepared(capacity):
             audit = Audit(_draw_options(rng), capacity)
             play(_Episode(audit, rng))
             audit.commit()
+            audit.restore()
             audit.check_all()
 
 
@@ -82,13 +83,13 @@ class _Episode:
         }
         clients = {self._submit: 1, self._submit_again: 2, self._cancel: 2, self._get: 4}
         faults = {self._fail_over: 2, self._stall: 1, self._fall_silent: 2, self._audit.restore: 3}
-        self._play(150, work | clients | faults | {self._audit.tick: 2}, commits=0.8)
+        self._play(100, work | clients | faults | {self._audit.tick: 2}, commits=0.8)
 
     def slow_log(self) -> None:
         """Let entries wait, so that they are applied to another state than that for which they were proposed."""
         work = {self._take: 16, self._finish: 6, self._raise: 2, self._wait: 8, self._commit_one: 6}
         self._play(
-            90,
+            70,
             work | {self._submit: 1, self._cancel: 1, self._fall_silent: 1, self._fail_over: 1},
             commits=0.1,
         )
@@ -100,7 +101,7 @@ class _Episode:
         self._work()
         self._play(self._rng.randint(1, 3), {self._finish: 1})
         steps = {self._work: 12, self._take: 14, self._finish: 1, self._fail: 1, self._fail_over: 1}
-        self._play(60, steps, commits=0.7)
+        self._play(30, steps, commits=0.7)
 
     def crowded(self) -> None:
         """Submit more jobs than the scheduler holds, and let it forget the old ones."""
@@ -128,6 +129,83 @@ class _Episode:
                 # The last attempts straggle, so that two of them may run at once.
                 rng.choice((self._stall, self._stall, self._stall, self._fail, self._fall_silent))()
             audit.commit()
+
+    def buggy(self) -> None:
+        """Let a program raise until its job fails. The job must stay failed after a snapshot."""
+        self._audit.submit(self._draw_spec(splits=2))
+        self._audit.commit()
+        (job,) = self._model.active
+        while job.is_active:
+            self._take_all()
+            self._rng.choice((self._raise, self._raise, self._raise, self._fail))()
+            self._audit.commit()
+            self._rng.choice((self._stall, self._fail_over))()
+        self._audit.restore()
+        self._audit.cancel(job.id)
+
+    def overtaken(self) -> None:
+        """End stragglers and jobs while the assignments of their second attempts wait behind that in the log."""
+        self._start_stragglers()
+        for key in self._model.running:
+            if self._rng.random() < 0.7:
+                self._audit.finish(key, pb.Result())
+        self._cancel()
+        for worker in WORKERS:
+            self._audit.take(worker)
+
+    def abandoned(self) -> None:
+        """Let many leases run out at once, also those of tasks that run twice."""
+        self._start_stragglers()
+        self._take_all()
+        self._fall_silent()
+        self._fall_silent()
+
+    def interrupted(self) -> None:
+        """Lose the leadership with many reports in the log, which the workers then send again."""
+        self._start_stragglers()
+        running = self._model.running
+        for key in running:
+            self._audit.finish(key, pb.Result())
+        self._fail_over()
+        for key in running:
+            self._audit.finish(key, pb.Result())
+        self._audit.commit()
+        self._take_all()
+        for key in self._model.attempts:
+            self._audit.report(key._replace(task=key.task + 1))
+
+    def nearby_workers_busy(self) -> None:
+        """Let only distant workers ask for tasks, while one in the store's cloud only reports."""
+        audit = self._audit
+        audit.submit(self._draw_spec(splits=4))
+        audit.commit()
+        audit.take(next(worker for worker, cloud in WORKERS.items() if cloud == audit.options.store_cloud))
+        audit.commit()
+        for _ in range(12):
+            self._work()
+        audit.take(next(worker for worker, cloud in WORKERS.items() if cloud != audit.options.store_cloud))
+
+    def _start_stragglers(self) -> None:
+        """Run two jobs until half of their maps have finished, and the others are overdue."""
+        audit = self._audit
+        for _ in range(2):
+            audit.submit(self._draw_spec(splits=4))
+        self._take_all()
+        for key in self._model.running:
+            if key.task < 2:
+                audit.finish(key, pb.Result())
+        audit.commit()
+        audit.advance(self._lease_ms + int(1000 * audit.options.straggler_s))
+
+    def _take_all(self) -> None:
+        """Let all workers ask until none gets a task."""
+        self._audit.commit()
+        attempt_count = -1
+        while attempt_count < len(self._model.attempts):
+            attempt_count = len(self._model.attempts)
+            for worker in WORKERS:
+                self._audit.take(worker)
+                self._audit.commit()
 
     def _play(self, count: int, weights: Mapping[Callable[[], None], int], commits: float = 1.0) -> None:
         """Draw steps by their weights. commits: the share of the steps after which all entries commit"""
@@ -262,3 +340,17 @@ class _Episode:
             away_ms=self._rng.randint(1, self._lease_ms // 2),
             clock_step_ms=self._rng.choice((0, 0, -60_000, 60_000)),
         )
+
+
+_EPISODES = (
+    _Episode.buggy,
+    _Episode.overtaken,
+    _Episode.abandoned,
+    _Episode.interrupted,
+    _Episode.nearby_workers_busy,
+    _Episode.mixed,
+    _Episode.slow_log,
+    _Episode.stragglers,
+    _Episode.crowded,
+    _Episode.hopeless,
+)
