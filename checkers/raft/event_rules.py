@@ -6,9 +6,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from crosswind.checkers.raft.guarantees import Elections, Entries, majority_of
 from crosswind.checkers.raft.state import State
-
-_UNKNOWN_TERM = -1
 
 
 @dataclass(slots=True)
@@ -22,7 +21,6 @@ class ObservedNode:
     before: two versions of `disk` at the time the node stopped: one without and one with the unsynced records
     disk_term, disk_vote: the term and the vote that are synced to its disk
     promised: the highest term in its event log
-    votes: {term: the candidate that the node voted for}
     """
 
     disk: list[int] = field(default_factory=list)
@@ -30,7 +28,6 @@ class ObservedNode:
     disk_term: int = 0
     disk_vote: str | None = None
     promised: int = 0
-    votes: dict[int, str] = field(default_factory=dict)
     commit_index: int = 0
     applied_index: int = 0
     snapshot_index: int = 0
@@ -83,10 +80,10 @@ class EventRules:
         # (kind, command) of each entry of `state`.
         self.commands: list[tuple[str, str]] = []
         self.nodes = {node: ObservedNode() for node in nodes}
-        self.quorum = len(nodes) // 2 + 1
+        self.quorum = majority_of(nodes)
         self._term_at = term_at
         self._terms = terms
-        self.leaders: dict[int, str] = {}  # by term
+        self.elections: Elections[None] = Elections(nodes)
         # {(term, candidate): the nodes that granted it a pre-vote for that term}. The watchdog fills this in.
         self.supporters: dict[tuple[int, str], set[str]] = {}
         # The pairs (term, candidate) in which the candidate has asked for votes.
@@ -95,8 +92,7 @@ class EventRules:
         self.begun: set[int] = set()
         # {node: a term that it has just entered, before any election in that term was seen}
         self._entered_first: dict[str, int] = {}
-        # {(index, term): the entry's digest, and the term of the entry before it}
-        self._entries: dict[tuple[int, int], tuple[str, int]] = {}
+        self._entries: Entries[None] = Entries()
         # Of every committed index from 1 on: the entry's term, and the term in which it was first committed.
         self.ledger: list[int] = []
         self._committed_in: list[int] = []
@@ -162,14 +158,13 @@ class EventRules:
             self._report(
                 "term-fell", f"restarted in term {term} after term {observed.promised}", time_ns, node
             )
-        earlier_vote = observed.votes.get(term)
-        if earlier_vote is not None and vote != earlier_vote:
-            message = (
-                f"voted for {earlier_vote} in term {term}, but restarted with the vote {vote or 'missing'}"
-            )
+        earlier_vote = self.elections.votes.get((node, term))
+        if earlier_vote is not None and vote != earlier_vote.node:
+            message = f"voted for {earlier_vote.node} in term {term}, but restarted with the vote {vote or 'missing'}"
             self._report("vote-forgotten", message, time_ns, node)
         elif vote is not None:
-            observed.votes[term] = vote  # its disk held the vote, but its event log did not yet
+            # Its disk held the vote, but its event log did not yet.
+            self.elections.voted(node, term, vote, None)
 
         # The snapshot holds committed entries, whose terms are in `ledger`. The `append` events that follow add the
         # recovered entries after the snapshot.
@@ -202,13 +197,11 @@ class EventRules:
             )
 
     def _vote(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        observed = self.nodes[node]
         term = fields["term"]
         candidate = fields["for"]
-        first_vote = observed.votes.setdefault(term, candidate)
-        if first_vote != candidate:
+        if first_vote := self.elections.voted(node, term, candidate, None):
             self._report(
-                "two-votes", f"voted for {first_vote} and for {candidate} in term {term}", time_ns, node
+                "two-votes", f"voted for {first_vote.node} and for {candidate} in term {term}", time_ns, node
             )
         elif candidate == node:
             self._check_support(node, time_ns, term)
@@ -232,18 +225,17 @@ class EventRules:
         if fields["role"] != "leader":
             return
         term = fields["term"]
-        first_leader = self.leaders.setdefault(term, node)
-        if first_leader != node:
+        if first_leader := self.elections.led(node, term, None):
             self._report(
                 "two-leaders",
-                f"became leader of term {term}, but {first_leader} leads that term already",
+                f"became leader of term {term}, but {first_leader.node} leads that term already",
                 time_ns,
                 node,
             )
             return
 
-        voters = [name for name, observed in self.nodes.items() if observed.votes.get(term) == node]
-        if len(voters) < self.quorum:
+        if not self.elections.is_elected(node, term):
+            voters = self.elections.supporters(node, term)
             message = (
                 f"became leader of term {term} with votes of only {len(voters)} of {len(self.nodes)} nodes"
                 f" ({', '.join(voters) or 'none'})"
@@ -279,25 +271,23 @@ class EventRules:
                     message = f"restarted with an entry {index} of term {term}, which its disk did not hold"
                     self._report("entries-lost", message, time_ns, node)
 
-            # All entries with the same index and term must have the same digest, and their previous entries must have
-            # the same term. We compare both with the first sighting of this entry on any node.
             # The event does not give the previous entry's term, so we read it from the node's log in memory. If that
             # log no longer has the appended entry, the previous term is unknown.
             previous_term = self._term_at(node, index - 1) if self._term_at(node, index) == term else None
-            sighting = (digest, _UNKNOWN_TERM if previous_term is None else previous_term)
-            first_digest, first_previous_term = self._entries.setdefault((index, term), sighting)
-            can_compare = previous_term is not None and first_previous_term > _UNKNOWN_TERM
-            if first_digest != digest:
+            mismatch = self._entries.held(index, term, digest, previous_term, None)
+            if mismatch is None:
+                continue
+            if mismatch.kind == "log-mismatch":
                 self._report(
                     "log-mismatch",
                     f"has another entry {index} of term {term} than other nodes",
                     time_ns,
                     node,
                 )
-            elif can_compare and first_previous_term != previous_term:
+            else:
                 message = (
                     f"has an entry of term {previous_term} before entry {index} of term {term}; another node has one"
-                    f" of term {first_previous_term} there"
+                    f" of term {mismatch.previous_term} there"
                 )
                 self._report("log-mismatch", message, time_ns, node)
 

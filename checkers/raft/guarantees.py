@@ -1,7 +1,7 @@
 """Raft's guarantees about votes, leaders and entries, stated over facts that any source can give.
 
-Event logs and recorded messages both show that a node voted, led, or held an entry. A source passes each such fact with
-its proof, gets back the earlier fact that contradicts it, and words the anomaly. The order of facts does not matter.
+Event logs, the simulator's watchdog and recorded messages all show that a node voted, led, or held an entry. A source
+passes each such fact with its proof, gets back the earlier fact that contradicts it, and words the anomaly.
 """
 
 from __future__ import annotations

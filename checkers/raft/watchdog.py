@@ -234,7 +234,8 @@ class Watchdog:
 
     def leader_of(self, term: int) -> str | None:
         """Return the leader of this term, None if there was none so far."""
-        return self._events.leaders.get(term)
+        leader = self._events.elections.leaders.get(term)
+        return leader.node if leader else None
 
     def tells(self, node: str, term: int, last_index: int, applied_index: int) -> str:
         """Check that a node's reported status is not ahead of its disk and its event log.
@@ -419,7 +420,8 @@ class Watchdog:
 
     def is_deposed(self, node: str) -> bool:
         """Return whether another node was elected after this one."""
-        return bool(self._events.leaders) and self._events.leaders[max(self._events.leaders)] != node
+        leaders = self._events.elections.leaders
+        return bool(leaders) and leaders[max(leaders)].node != node
 
     def has_read(self, node: str, time_ns: int, applied_index: int, committed: int) -> None:
         """Check that a read, answered from the state at `applied_index`, is not stale.
