@@ -135,8 +135,9 @@ class RunFinding:
 
     @property
     def seen_by_clients(self) -> Consequence | None:
-        """Return the first consequence that the clients' operations show."""
-        return next((effect for effect in self.consequences if effect.anomaly.ops), None)
+        """Return the first consequence that the clients' operations alone show."""
+        effects = (effect for effect in self.consequences if not lesson_of(effect.anomaly))
+        return next((effect for effect in effects if effect.anomaly.ops), None)
 
     @property
     def point(self) -> str:
@@ -307,6 +308,9 @@ def _explains(cause: _Reported, effect: _Reported) -> bool:
     """
     # Anomalies in data never explain those of another workload. A stuck node is one finding for all workloads.
     if cause.verdict.workload != effect.verdict.workload and effect.layer is not _Layer.TIMING:
+        return False
+    # What a client saw cannot make a node break one of Raft's rules.
+    if cause.anomaly.ops and not effect.anomaly.ops and lesson_of(effect.anomaly):
         return False
     # Nothing is known about what a user's check depends on.
     involves_user_check = FAILED_CHECK in (cause.anomaly.kind, effect.anomaly.kind)

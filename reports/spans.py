@@ -112,13 +112,18 @@ def _recorded_role_spans(measured: Measured, node: str, signs: list[Sign]) -> li
     while_down = _within([sign.time_ns for sign in signs], down_intervals)
     signs = [sign for sign in signs if sign.time_ns not in while_down]
     signs += [Sign(since_ns, 0, "down") for since_ns, _ in down_intervals]
+    signs += [
+        Sign(fault.healed_ns, 0, "follower")
+        for fault in measured.faults
+        if fault.healed_ns and state_of(fault, node) == "down"
+    ]
 
     changes = [Sign(measured.start_ns, 0, None)]
     for sign in sorted(signs, key=lambda sign: sign.time_ns):
-        # Any other sign is a late message.
         current = changes[-1]
-        ends_election = current.role != "leader" and sign.role not in (None, current.role, "candidate")
-        if sign.role == "down" or sign.term > current.term or (sign.term == current.term and ends_election):
+        # Within a term, a node only moves on to follower or leader. Any other sign is a late message.
+        moves_on = current.role != "leader" and sign.role not in (None, current.role, "candidate")
+        if sign.role == "down" or sign.term > current.term or (sign.term == current.term and moves_on):
             changes.append(sign._replace(role=sign.role or "follower"))
     return [
         Span(change.time_ns, following.time_ns, change.role, change.term or None)

@@ -144,6 +144,7 @@ class UserSystem(System[Described]):
                 f"--system={word}", f"has_replicas is {has_replicas!r}; expected True or False"
             )
         self.has_replicas = bool(has_replicas)
+        self.declares_raft = self.description.raft is not None
 
         self.has_sql = self.description.has_sql
         if self.has_sql and (mistake := mistake_in(self.description.Client)):

@@ -20,6 +20,7 @@ import msgspec
 
 from crosswind._bugs import InternalError
 from crosswind.checkers import OF_RAFT
+from crosswind.checkers.raft.messages.verdicts import mapping_of
 from crosswind.checkers.runs.coverage import unexpected_errors
 from crosswind.checkers.runs.leftovers import possible_leftovers
 from crosswind.checkers.runs.maintained import background_actions
@@ -196,6 +197,7 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
     culprits = metadata.get("shared_data") or [metadata.get("rehearsing", "")]
     outcome.culprits = tuple(workload for workload in culprits if workload in attempt.mix.workloads)
     outcome.warnings = _client_warnings(run)
+    outcome.mapping = [words.visible(line) for line in mapping_of(run.verdicts or ())]
     if metadata.get("began_first_reads"):  # Clients have sent requests, although the history may be empty.
         outcome.reached = "rehearsal"
     if "leftovers" in metadata:

@@ -113,7 +113,9 @@ class Space:
         self._requested_faults = kinds_in(options.nemeses)
 
         # Node counts, pairs of faults and workloads. The system's layout decides how many nodes a cluster really has.
-        wanted_nodes = (NODES, LARGE_CLUSTER, 1) if system.has_replicas else (NODES, 1)
+        wanted_nodes = [NODES, LARGE_CLUSTER] if system.has_replicas else [NODES]
+        if not system.declares_raft:  # A single node sends no messages, so its run would be vacuous.
+            wanted_nodes.append(1)
         usual_nodes = [len(system.layout(count).roles) for count in wanted_nodes]
         self.nodes = self._node_counts(options.nodes or usual_nodes)
         self._has_default_nodes = not options.nodes and usual_nodes[0] != LARGE_CLUSTER

@@ -645,12 +645,14 @@ class Planner(Protocol):
     max_value_bytes: the size of the largest value that the system's client accepts; 0 means only integers
     has_networks: whether the system's nodes can run on hosts or behind proxies
     has_sql:      whether the system uses the SQL client
+    declares_raft: whether the system's class has its Raft messages checked
     """
 
     least_time_s: float
     has_networks: bool = False
     has_sql: bool = False
     has_replicas: bool = True
+    declares_raft: bool = False
     max_value_bytes: int = 0
 
     @property

@@ -173,9 +173,10 @@ class Failure(Struct, frozen=True):
     @property
     def source(self) -> tuple[str, str, bool]:
         """Return what the failures of a run share if they count as one finding."""
-        # Once one of Raft's rules is broken, the others fall too.
-        checker = "raft" if self.proof and self.checker != "committed-log" else self.checker
-        return self.workload, checker, self.is_fault_free
+        # Once one of Raft's rules is broken, the others fall too. A stale read needs no broken rule.
+        if self.proof and self.kind != "stale-read":
+            return "", "raft", self.is_fault_free
+        return self.workload, self.checker, self.is_fault_free
 
     @property
     def key(self) -> str:
@@ -229,6 +230,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     directory: the name of the run's directory within the hunt's directory, if it is kept
     misspelled: the warnings about misspelled names in the system's object
     warnings:  {topic: warning} about unexpected errors of clients, and about files that may hold old data
+    mapping:   which fields of the nodes' messages were read as which of Raft's
     unproven:  the nemeses that were injected, but had no effect
     culprits:  the workload that ended the run before the load, or two workloads that store their data in the same place
     stall_s:   how long the machine stalled the run; 0 if there was no stall
@@ -278,6 +280,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     read_early: bool = False
     hung: bool = False
     blocks_pass: bool = False
+    mapping: list[str] = []
 
     @property
     def failures(self) -> list[Failure]:

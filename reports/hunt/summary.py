@@ -496,6 +496,8 @@ def _coverage_lines(summary: Summary) -> list[str]:
     """Return the lines that say how the runs ended, and what they tried."""
     lines = _field("runs", summary.endings) + _field("in all", summary.totals)
     lines += _field("times", summary.times)
+    for line in max((outcome.mapping for outcome in summary.outcomes), key=len, default=[]):
+        lines += _field("read as", line)
     for unit, label in LISTED.items():
         tried_cases = [entry.case for entry in summary.entries(unit) if entry.tried]
         counts = [f"{case.removeprefix('nodes=')} ({summary.tries[unit, case]})" for case in tried_cases]

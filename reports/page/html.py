@@ -157,8 +157,10 @@ def _scale(measured: Measured) -> TimeScale:
 def _span(measured: Measured, finding: RunFinding, ns: int, before_ns: int) -> tuple[int, int]:
     """Return the start and end of the time to show around a finding.
 
-    For lost data, this covers the whole period in which the loss may have happened.
+    For lost data, this covers the whole period in which the loss may have happened. It covers all steps of a proof.
     """
+    if finding.proof:
+        before_ns += ns - finding.proof[0].time_ns
     loss = finding.loss
     if loss is None:
         return ns - before_ns, ns + AFTER_NS

@@ -41,7 +41,9 @@ def diagram(steps: Sequence[Step], nodes: Sequence[str]) -> Markup:
             )
         )
     label = "The messages that prove the violation"
-    return element("svg", *parts, class_="sequence", width=width, height=height, role="img", aria_label=label)
+    return element(
+        "svg", *parts, class_="raft-proof", width=width, height=height, role="img", aria_label=label
+    )
 
 
 def _marks(step: Step, xs: Sequence[float], y: float) -> Iterator[Markup]:

@@ -62,13 +62,15 @@ def steps_of(measured: Measured, anomaly: Anomaly) -> list[Step]:
 
 def as_lines(steps: Sequence[Step]) -> list[str]:
     """Format steps in three columns: the time, the nodes, and what happened."""
-    names = [(" → " if step.kind == "message" else ",").join(step.nodes) for step in steps]
-    time_width = max((len(step.at) for step in steps), default=0)
-    name_width = max(map(len, names), default=0)
-    return [
-        words.visible(f"{step.at:>{time_width}}  {name:<{name_width}}  {step.text}")
-        for step, name in zip(steps, names, strict=True)
-    ]
+    rows = []
+    for step in steps:
+        if step.kind == "message" or len(step.nodes) <= 1:
+            rows.append((step.at, " → ".join(step.nodes), step.text))
+        else:
+            rows.append((step.at, "", f"{step.text} ({', '.join(step.nodes)})"))
+    time_width = max((len(at) for at, _, _ in rows), default=0)
+    name_width = max((len(name) for _, name, _ in rows), default=0)
+    return [words.visible(f"{at:>{time_width}}  {name:<{name_width}}  {text}") for at, name, text in rows]
 
 
 def _fault_events(measured: Measured, since_ns: int) -> Iterator[tuple[int, tuple[str, ...], str]]:

@@ -105,6 +105,9 @@ def failure(path: Path, *, colour: bool = False) -> str:
     room = max(3, MOST_LINES - footer_height)
 
     lines = _finding_lines(run, findings[0], room) if findings else _reasons(run, measured, room)
+    broken_rule = _broken_rule(findings)
+    if broken_rule and broken_rule is not findings[0]:
+        lines += [*_wrapped(f"also broken: {broken_rule.rule}"), *story(broken_rule)]
     outcome = words.OUTCOME[run.validity]
     lines[0] = paint(outcome, run.validity, colour=colour) + lines[0].removeprefix(outcome)
     return "\n".join([*lines, *footer])
@@ -117,7 +120,7 @@ def _finding_lines(run: Run, finding: RunFinding, room: int) -> list[str]:
         room += 3
     title = f"{words.OUTCOME[run.validity]}  {finding.rule}"
     anomaly_count = counted(run.verdicts or ())
-    if anomaly_count > 1:
+    if anomaly_count > 1 and not finding.proof:
         title += f"  ({anomaly_count:,} anomalies)"
     lines = _wrapped(title)
     lines += story(finding, room - len(lines))
@@ -167,6 +170,12 @@ def story(finding: RunFinding, room: int = 6) -> list[str]:
     return [*headline_lines, *_table(rows), *model_lines, *context_lines]
 
 
+def _broken_rule(findings: Sequence[RunFinding]) -> RunFinding | None:
+    """Return the first finding that Raft's messages prove. One that needs no client's operation goes first."""
+    proven = [finding for finding in findings if finding.proof]
+    return min(proven, key=lambda finding: bool(finding.anomaly.ops), default=None)
+
+
 def _lesson(finding: RunFinding) -> list[str]:
     """Describe a finding that Raft's messages prove. Nothing is left out, since each step is part of the proof."""
     lines = _wrapped(finding.headline)
@@ -185,7 +194,7 @@ def raft_lines(run: Run) -> list[str]:
     lines = mapping_lines(run.verdicts or ())
     if run.history.raft and run.validity is Validity.NO:
         _, findings = findings_of(run)
-        if finding := next((finding for finding in findings if finding.proof), None):
+        if finding := _broken_rule(findings):
             lines += ["", *_finding_lines(run, finding, MOST_LINES)]
     return lines
 

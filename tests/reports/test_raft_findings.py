@@ -62,6 +62,15 @@ def test_the_report_draws_the_proof_and_the_terms(forgotten_vote):
     assert roles["b"][:3] == [("follower", 1), ("follower", 2), ("down", None)]
 
 
+def test_an_earlier_stale_read_hides_no_broken_rule(tmp_path):
+    talk = Talk()
+    for f, value in (("write", 7), ("read", None)):
+        talk.op("invoke", f, ["k", value])
+        talk.op("ok", f, ["k", value])
+    talk.append("c", "b", 2, (1, 1))
+    assert "also broken: Only the winner" in failure(stored(talk, tmp_path).path)
+
+
 def test_a_hunt_counts_the_rules_that_fall_together_as_one_finding(forgotten_vote):
     first, second = failures_in(forgotten_vote, *findings_of(forgotten_vote))[:2]
     assert [str(first.name), str(second.name)] == ["two-votes/kill", "two-leaders/kill"]
