@@ -71,6 +71,7 @@ nav:
       - docs/database/own-rule.md
       - docs/database/real-server.md
       - docs/database/hunt.md
+      - docs/database/raft.md
       - docs/database/extending.md
       - docs/database/sql.md
       - docs/database/other-languages.md
@@ -116,6 +117,7 @@ nav:
           - docs/reference/raft-messages.md
           - docs/reference/workloads.md
           - docs/reference/faults.md
+          - docs/reference/raft-rules.md
           - docs/reference/schedules.md
           - docs/reference/systems.md
       - Applications:

@@ -81,14 +81,14 @@ class Wiretap:
         ):
             yield
 
-    def lines(self, rng, *, is_lossy):
+    def lines(self, rng, *, is_lossy, **setup):
         """Yield a recording. The seed decides how late each message is seen, and what the observer cannot tell."""
         end_ns = self.cluster.now_ns()
         pairs_calls = rng.random() < 0.75
         knows_boots = rng.random() < 0.5
         lossy_from_ns = rng.randrange(end_ns) if is_lossy else 2 * end_ns
         loss = rng.choice((0.02, 0.3, 0.9))
-        yield wire.Setup(tuple(self.cluster.nodes), tells_operations=True)
+        yield wire.Setup(tuple(self.cluster.nodes), tells_operations=True, **setup)
         for flight in self.flights.values():
             if flight.read_ns is None and rng.random() < 0.5:
                 continue  # It was lost before it passed the observer.
@@ -136,7 +136,7 @@ def operation_of(entry):
     return None
 
 
-def verdicts_of(seed, mutant=None):
+def verdicts_of(seed, mutant=None, **setup):
     """Simulate one seed. Return the verdicts on a whole recording, and those on one with gaps."""
     rng = Random(seed)
     workload = rng.choice(("append", "register"))
@@ -162,7 +162,7 @@ def verdicts_of(seed, mutant=None):
         simulation.run_in_simulator(trial, cluster, None)
 
     def judged(*, is_lossy):
-        recording = Recording(lambda: wiretap.lines(rng, is_lossy=is_lossy))
+        recording = Recording(lambda: wiretap.lines(rng, is_lossy=is_lossy, **setup))
         history = History(trial.recorder.ops, facts=trial.facts, raft=recording)
         return [by_messages(name, history) for name in OF_RAFT]
 
