@@ -70,7 +70,7 @@ class ScriptedLeader:
 
     def __init__(self, options: Options, on_apply: Callable[[int], None] = lambda index: None) -> None:
         self.now_s = 100.0
-        self.wall_ms = 1_700_000_000_000
+        self.wall_ms = 1_700_000_001_999
         self._raft_ns = 0
         self._disk = _Disk()
         self._peer = _Peer()

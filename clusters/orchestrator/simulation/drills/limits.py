@@ -30,11 +30,15 @@ def drill(rng: Random) -> None:
     expect_equal("the scheduler's capacity", capacity, CAPACITY)
     _check_wrong_placements()
 
-    has_tls = rng.random() < 0.5
+    _check_requests([*_sizes(rng), *_submissions(has_tls=False), *_reports()], has_tls=False)
+    _check_requests(list(_submissions(has_tls=True)), has_tls=True)
+
+
+def _check_requests(cases: list[Case], *, has_tls: bool) -> None:
     leader = ScriptedLeader(Options(has_tls=has_tls))
     leader.elect()
     _check_long_failure(leader)
-    for description, request, is_valid in (*_sizes(rng), *_submissions(has_tls=has_tls), *_reports()):
+    for description, request, is_valid in cases:
         # Nothing commits here, so only a refusal is answered.
         refusals: list[Any] = []
         leader.ask(request, refusals.append)

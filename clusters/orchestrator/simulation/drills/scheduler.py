@@ -29,13 +29,18 @@ REPEATED = 0.15
 
 def drill(rng: Random) -> None:
     for play in _EPISODES:
-        capacity = rng.choice(CAPACITIES)
-        with _prepared(capacity):
-            audit = Audit(_draw_options(rng), capacity)
-            play(_Episode(audit, rng))
-            audit.commit()
-            audit.restore()
-            audit.check_all()
+        _run_episode(play, rng.choice(CAPACITIES), rng)
+    for capacity in CAPACITIES:
+        _run_episode(_Episode.crowded, capacity, rng)
+
+
+def _run_episode(play: Callable[[_Episode], None], capacity: Capacity, rng: Random) -> None:
+    with _prepared(capacity):
+        audit = Audit(_draw_options(rng), capacity)
+        play(_Episode(audit, rng))
+        audit.commit()
+        audit.restore()
+        audit.check_all()
 
 
 @contextlib.contextmanager
@@ -94,19 +99,38 @@ class _Episode:
             commits=0.1,
         )
 
+    def lagging_log(self) -> None:
+        """Keep the log busy, so that some entries always wait, while tasks wait too."""
+        audit = self._audit
+        audit.submit(self._draw_spec(splits=12))
+        audit.commit()
+        for number in range(20):
+            audit.cancel(f"unknown-{number}")
+            self._take()
+            audit.advance(200)
+            if number % 3:
+                self._commit_one()
+
     def stragglers(self) -> None:
         """Keep some attempts running for several leases, while the others of their phase finish quickly."""
         self._audit.submit(self._draw_spec(splits=self._rng.randint(2, 5)))
-        self._play(8, {self._take: 1})
-        self._work()
-        self._play(self._rng.randint(1, 3), {self._finish: 1})
+        self._take_all()
+        running = self._model.running
+        for key in running[: self._rng.randint(len(running) // 2, len(running) - 1)]:
+            self._work()
+            self._audit.finish(key, pb.Result())
+        self._audit.commit()
+        # Workers ask all the time, so that the moment shows at which an attempt begins to count as slow.
+        for _ in range(12):
+            self._work()
+            self._take_all()
         steps = {self._work: 12, self._take: 14, self._finish: 1, self._fail: 1, self._fail_over: 1}
-        self._play(30, steps, commits=0.7)
+        self._play(20, steps, commits=0.7)
 
     def crowded(self) -> None:
         """Submit more jobs than the scheduler holds, and let it forget the old ones."""
         clients = {self._submit: 10, self._cancel: 10, self._submit_again: 2, self._audit.list_jobs: 1}
-        self._play(60, clients | {self._audit.tick: 3, self._audit.restore: 2, self._take: 1})
+        self._play(40, clients | {self._audit.tick: 3, self._audit.restore: 2, self._take: 1})
 
     def hopeless(self) -> None:
         """Let one task lose attempt after attempt, as it does without a store, until its job is given up."""
@@ -154,11 +178,14 @@ class _Episode:
             self._audit.take(worker)
 
     def abandoned(self) -> None:
-        """Let many leases run out at once, also those of tasks that run twice."""
+        """Let many leases run out at once, also those of tasks that run twice. Then let the workers come back."""
         self._start_stragglers()
         self._take_all()
+        running = self._model.running
         self._fall_silent()
         self._fall_silent()
+        for key in running:
+            self._audit.finish(key, pb.Result())
 
     def interrupted(self) -> None:
         """Lose the leadership with many reports in the log, which the workers then send again."""
@@ -351,6 +378,6 @@ _EPISODES = (
     _Episode.mixed,
     _Episode.slow_log,
     _Episode.stragglers,
-    _Episode.crowded,
+    _Episode.lagging_log,
     _Episode.hopeless,
 )
