@@ -36,6 +36,9 @@ class VariedJobs(Jobs):
         # {a job to cancel: the state in which it was last seen}
         self._to_cancel: dict[str, str | None] = {}
         self._last_accepted: str | None = None
+        # The position moves on only when a slow job is accepted, because a fault may swallow its submission.
+        self._slow_job: str | None = None
+        self._next_slow_position = FIRST_SLOW
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
         f, value = super().draw(rng, reads_only=reads_only)
@@ -62,7 +65,8 @@ class VariedJobs(Jobs):
         position = len(self._submissions) + 1
         if submission.get("fails"):
             variant["failure"] = rng.choice(FAILURES)
-        elif position % SLOW_EVERY == FIRST_SLOW:
+        elif position >= self._next_slow_position and self._slow_job not in self._open:
+            self._slow_job = submission["job"]
             variant["slow_leases"] = SLOW_LEASES
         elif position % CANCELLED_EVERY == FIRST_CANCELLED:
             self._to_cancel[submission["job"]] = None
@@ -94,5 +98,8 @@ class VariedJobs(Jobs):
             await client.submit_variant(job, submission["records"], submission["variant"])
         else:
             await super()._send(client, submission)
+        if job == self._slow_job:
+            self._slow_job = None
+            self._next_slow_position = len(self._submissions) + SLOW_EVERY
         if job in self._recent:  # The scheduler may forget an old job, and its id is then free again.
             self._last_accepted = job
