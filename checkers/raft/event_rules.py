@@ -412,6 +412,7 @@ class EventRules:
             if digest != other_digest:
                 message = (
                     f"its state after entry {index} has digest {digest}; another node's has {other_digest}"
+                    ", so they have applied, saved or restored it differently"
                 )
             else:
                 message = f"its state after entry {index} has term {term}; another node's has {other_term}"

@@ -16,6 +16,7 @@ from crosswind.harness.run import RUNS, again
 from crosswind.harness.search import saved
 from crosswind.harness.search.repeat import LIMIT_S, shrink_on_processes
 from crosswind.harness.search.shrink import CannotShrinkError, shrink
+from crosswind.reports.terminal.text import failure
 
 SIMULATOR_LIMIT_S = 60.0
 
@@ -103,4 +104,6 @@ def run_replay(options: argparse.Namespace) -> int:
         print(f"crosswind: the replay took other steps than the run: {error}", file=sys.stderr)
         return EXIT_CODES[Validity.NO]
     print(f"same trace, verdict {result.validity.value}: {os.path.relpath(result.directory)}")
+    if result.validity is not Validity.YES:
+        print(failure(result.directory))
     return EXIT_CODES[result.validity]

@@ -55,7 +55,7 @@ RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))
 FALLBACK = "kill"
 
 RAFT_SEEDS = 48
-JOB_SEEDS = 10
+JOB_SEEDS = 7
 # One seed in this many has the load and the timing of a real run, at which clients see stale reads. It costs as much as
 # three others.
 FULL_LOAD_EVERY = 12

@@ -84,6 +84,8 @@ def counterexample(failed_run: Probe, runs: Path) -> Counterexample:
     else:
         smallest = shrunk.saved
         schedule = shrunk.told("CPU s")
+        if shrunk.took_s > SHRINK_LIMIT_S:
+            schedule += "\n  The time for shrinking ran out, so fewer faults may do. `crosswind shrink` goes on."
 
     # The times and the nodes in the message must be those of the run that the report shows.
     findings = probe(smallest.plan, schedule=smallest.schedule, tuning=smallest.tuning).findings
@@ -93,7 +95,7 @@ def counterexample(failed_run: Probe, runs: Path) -> Counterexample:
         f"FAIL  {finding.kind}: {visible(finding.message)}",
         schedule,
         f"report: {os.path.relpath(directory / 'report.html')}",
-        f"before shrinking: {pasteable(plan.command)}",
+        f"check your fix: {pasteable(plan.command)}",
         "reproduce (the same every time):",
         pasteable(simulation.replay_command(directory)),
     ]
