@@ -78,6 +78,8 @@ _NAMES = {
     "An accepted job is kept, and ends": "lost-job stuck-job",
     "A job that can run is not given up": "given-up-job",
     "A cancelled job ends at once": "ignored-cancel",
+    "Each part of the orchestrator passes its drill": """job-client job-worker job-scheduler job-limits node-files
+        node-keys node-transfers""",
     "An invalid job is refused": "invalid-job-accepted",
     "A job's state never goes back": "job-went-back two-endings",
     "A job's output is there when it has succeeded, and never changes": "missing-output changed-output",

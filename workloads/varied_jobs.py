@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from random import Random
 from typing import Any
 
 from crosswind.checkers.jobs.records import RUNNING, Submission
 from crosswind.system.orchestrator.job_variants import FAILURES, FLAWS, TAKEN_ID
 from crosswind.workloads.jobs import NO_JOB, Jobs
-from crosswind.workloads.workload import Operation, Value
+from crosswind.workloads.workload import Drain, Operation, Reads, Value
 
 # The shares of the reads of a state that become another operation.
 LISTS = 0.15
@@ -91,6 +91,18 @@ class VariedJobs(Jobs):
         if job in self._to_cancel and "state" in answer:
             self._to_cancel[job] = answer["state"]
         return answer
+
+    def drains(self, *, first: bool) -> Sequence[Drain]:
+        (last_look,) = super().drains(first=first)
+
+        def reads(client: Any) -> Reads:
+            yield from last_look(client)
+            # These operations are rare, so the faults may have hit every one of them.
+            yield "list", {"job": NO_JOB}
+            yield "submit-invalid", {"job": NO_JOB, "flaw": next(flaw for flaw in FLAWS if flaw != TAKEN_ID)}
+            yield "cancel", {"job": NO_JOB}
+
+        return [reads]
 
     async def _send(self, client: Any, submission: Submission) -> None:
         job = submission["job"]

@@ -61,7 +61,7 @@ def quorum(history: History) -> Verdict:
     vacuous = (
         [] if read_count or step_downs.in_time else ["no read crossed a delay, and no leader was isolated"]
     )
-    evidence = {"reads": read_count, "step_downs": step_downs.in_time}
+    evidence = {"reads": read_count, "situations": {"an isolated leader": step_downs.in_time}}
     return conclude_delays(NAME, summary, history, [step_downs], vacuous, evidence)
 
 

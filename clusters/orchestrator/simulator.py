@@ -21,7 +21,7 @@ from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import observer, sites
 from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.simulation.draws import Draws
-from crosswind.clusters.orchestrator.simulation.drills.run import drill_violations
+from crosswind.clusters.orchestrator.simulation.drills.run import DRILLS, NODE_DRILLS, drill_violations
 from crosswind.clusters.orchestrator.simulation.executors import (
     FAILED_UPLOAD_EVERY,
     RARELY_FAILED_UPLOAD_EVERY,
@@ -272,11 +272,15 @@ class SimCluster(Harms):
             self.exits.append({"node": node.name, "time_ns": self.loop.now_ns, "code": 4, "why": why})
 
     def finish(self) -> None:
-        """Check that the cluster has made progress since a fault last began or ended. After jobs, run their drills."""
+        """Check that the cluster has made progress since a fault last began or ended. Then run the drills."""
         self._end_period()
-        if self.watching is not None and self.runs_jobs and self.knobs.varies_jobs:
-            for kind, message in drill_violations(self.seed):
-                self.watching.object(kind, message, self.loop.now_ns)
+        if self.watching is None:
+            return
+        drills = DRILLS if self.runs_jobs and self.knobs.varies_jobs else {}
+        if self.seed % LONG_LIFE_EVERY == 0:  # These hardly depend on the seed.
+            drills = drills | NODE_DRILLS
+        for kind, message in drill_violations(self.seed, drills):
+            self.watching.object(kind, message, self.loop.now_ns)
 
     def _term_at(self, node: str, index: int) -> int | None:
         return ledger_term(self._nodes[node], index)

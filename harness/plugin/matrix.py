@@ -41,12 +41,13 @@ class DefaultRun:
 # A follower that gets a snapshot need not repair its log. So frequent snapshots would hide the bugs of that repair, and
 # the runs differ in how often they take one.
 # Two faults share a run only if neither can take away the proof of the other: a cut link, for example, has no latency.
+# The longest runs come first, so that two workers end at about the same time.
 RUNS = (
     DefaultRun("append", ("power-off",), 22, 20),
     DefaultRun("append", ("partition", "workers"), 30, 250),
+    DefaultRun("jobs", ("kill", "kill:worker"), 12, 40),
     DefaultRun("register", ("churn",), 16, 600),
     DefaultRun("register", ("pause", "bit-rot"), 16, 600),
-    DefaultRun("jobs", ("kill", "kill:worker"), 12, 40),
     DefaultRun("append", ("stop",), 8, 5),
 )
 # On local processes, delays have found nothing that the other runs miss. In containers they also test the gateway.
@@ -55,7 +56,7 @@ RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))
 FALLBACK = "kill"
 
 RAFT_SEEDS = 48
-JOB_SEEDS = 7
+JOB_SEEDS = 8
 # One seed in this many has the load and the timing of a real run, at which clients see stale reads. It costs as much as
 # three others.
 FULL_LOAD_EVERY = 12
@@ -67,22 +68,22 @@ SEEDS_APART = 1000
 
 def add_matrix(selection: Selection, options: Options) -> None:
     """Add the default sweeps and runs. Raises PlanError."""
-    # Making a plan checks the options, and fills in their defaults.
-    base = Plan("append", ("none",), **{"cluster": SIMULATOR, **options})
-    if base.cluster == SIMULATOR:
-        _add_sweeps(selection, base, options)
+    mutant = resolve(options["mutant"]) if "mutant" in options else None
+    if mutant is not None and mutant.only_simulated and "cluster" not in options:
+        _add_sweeps(selection, options)
+        selection.left_out.append(f"the real runs: only simulated nodes can have the bug {mutant.name}")
+        return
 
-    if "cluster" not in options:
-        mutant = resolve(base.mutant) if base.mutant else None
-        if mutant is not None and mutant.only_simulated:
-            selection.left_out.append(f"the real runs: only simulated nodes can have the bug {mutant.name}")
-            return
-        base = replace(base, cluster="local")
+    # Making a plan checks the options, and fills in their defaults.
+    base = Plan("append", ("none",), **options)
+    if "cluster" not in options or base.cluster == SIMULATOR:
+        _add_sweeps(selection, options)
     for offset, run in enumerate(RUNS_IN_CONTAINERS if base.cluster == "docker" else RUNS):
         _add_run(selection, run, replace(base, seed=base.seed + offset), options)
 
 
-def _add_sweeps(selection: Selection, base: Plan, options: Options) -> None:
+def _add_sweeps(selection: Selection, options: Options) -> None:
+    base = Plan("append", ("none",), **{**options, "cluster": SIMULATOR})
     if base.nodes < NEMESES["swarm"].min_nodes:
         selection.left_out.append("the sweeps: their faults need three nodes")
         return

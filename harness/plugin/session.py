@@ -66,7 +66,7 @@ class RunSession:
         )
         # A run that failed in the last session stays on the list for `--lf` until it has passed.
         self._failed_plans = {
-            name: plan for name, plan in self._runs.items() if plan.to_json() in failed_before(config)
+            name: [plan] for name, plan in self._runs.items() if plan.to_json() in failed_before(config)
         }
         self._terminal: _Terminal | None = None
         self._has_internal_error = self._has_violation = False
@@ -166,17 +166,17 @@ class RunSession:
         if report.when == "call" and is_run:
             self._failed_plans.pop(name, None)
             if report.failed:
-                self._failed_plans[name] = self._plan_to_repeat(name, properties.get(ROW, {}))
+                self._failed_plans[name] = self._plans_to_repeat(name, properties.get(ROW, {}))
             if report.failed and self._selection.is_matrix and self._terminal is not None:
                 # pytest shows failures only at its end, which is a minute away.
                 self._terminal.announce(f"{report.nodeid}: {properties.get(REASON, 'failed')}")
 
-    def _plan_to_repeat(self, name: str, row: dict[str, Any]) -> Plan:
-        """Return the run with which `--lf` repeats a failed test."""
+    def _plans_to_repeat(self, name: str, row: dict[str, Any]) -> list[Plan]:
+        """Return the runs with which `--lf` repeats a failed test. Of a sweep, that is its failed seed, or all."""
         if name in self._runs:
-            return self._runs[name]
+            return [self._runs[name]]
         plans = self._sweeps[name].plans
-        return next((plan for plan in plans if plan.seed == row.get("failed_seed")), plans[0])
+        return [plan for plan in plans if plan.seed == row.get("failed_seed")] or list(plans)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
@@ -185,13 +185,17 @@ class RunSession:
         if self._terminal is not None:
             self._terminal.close()
         if self._worker_input is None:
-            remember_failed(self._config, [plan.to_json() for plan in self._failed_plans.values()])
+            remember_failed(
+                self._config, [plan.to_json() for plans in self._failed_plans.values() for plan in plans]
+            )
 
     def pytest_terminal_summary(self, terminalreporter: Any) -> None:
         rows = _rows_of(terminalreporter)
         if not rows:
             return
         terminalreporter.section("crosswind")
+        # The sweeps ran first. Their warnings must come first too, since they are in no report.
+        rows.sort(key=lambda row: not row["is_simulated"])
 
         # If the runs used different networks, each row names its own. Otherwise one line above the table does.
         networks = {row["network"] for row in rows}

@@ -59,7 +59,7 @@ class Probe:
     vacuous: the reason why the run could not have revealed a violation, or "" if it could have
     invoked, ok: the number of invoked operations and of successful operations, by kind of operation
     situations, figures: the counts of hard situations, and those of a run's table. Both need the nodes' events
-    checkers: those that have judged the run
+    checkers: those whose guarantees held, if the run has no finding
     """
 
     plan: Plan
@@ -159,7 +159,11 @@ def probe(
         ok=Counter(op.f for op in ops if op.type == "ok"),
         situations=situations(history, verdicts),
         figures=_figures(trial, history) if with_events else {},
-        checkers=(*(verdict.checker for verdict in verdicts), "recovery", *([INVARIANTS] if inside else [])),
+        checkers=(
+            *(verdict.checker for verdict in verdicts if verdict.valid is Validity.YES),
+            "recovery",
+            *([INVARIANTS] if inside else []),
+        ),
     )
 
 

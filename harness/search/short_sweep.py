@@ -85,7 +85,9 @@ def counterexample(failed_run: Probe, runs: Path) -> Counterexample:
         smallest = shrunk.saved
         schedule = shrunk.told("CPU s")
         if shrunk.took_s > SHRINK_LIMIT_S:
-            schedule += "\n  The time for shrinking ran out, so fewer faults may do. `crosswind shrink` goes on."
+            schedule += (
+                "\n  The time for shrinking ran out, so fewer faults may do. `crosswind shrink` goes on."
+            )
 
     # The times and the nodes in the message must be those of the run that the report shows.
     findings = probe(smallest.plan, schedule=smallest.schedule, tuning=smallest.tuning).findings

@@ -1,9 +1,12 @@
-"""Drills: each runs one part of the real code for jobs against scripted peers, and checks each of its answers.
+"""Drills: each runs one part of the real code against scripted peers, and checks each of its answers.
 
 A simulated cluster has time for about ten jobs. It never gets to a task's twentieth attempt, a full scheduler or a
 forgotten job. A drill has no network and no disks, so it gets there in a few milliseconds.
 
 run.py        runs all drills of a seed
+files.py      the drill of a node whose disk fails
+keys.py       the drill of empty and large values
+transfers.py  the drill of a leader whose snapshots break off
 client.py     the drill of the client
 worker.py     the drill of a worker's executor
 limits.py     the drill of requests at and past each limit

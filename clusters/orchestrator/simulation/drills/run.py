@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from random import Random
 
-from crosswind.clusters.orchestrator.simulation.drills import client, limits, scheduler, worker
+from crosswind.clusters.orchestrator.simulation.drills import (
+    client,
+    files,
+    keys,
+    limits,
+    scheduler,
+    transfers,
+    worker,
+)
 from crosswind.clusters.orchestrator.simulation.drills.expect import DrillError
 
 # {the kind of its violations: a drill}
@@ -17,11 +25,14 @@ DRILLS = {
     "job-scheduler": scheduler.drill,
     "job-limits": limits.drill,
 }
+NODE_DRILLS = {"node-files": files.drill, "node-keys": keys.drill, "node-transfers": transfers.drill}
 
 
-def drill_violations(seed: int) -> Iterator[tuple[str, str]]:
+def drill_violations(
+    seed: int, drills: Mapping[str, Callable[[Random], None]] = DRILLS
+) -> Iterator[tuple[str, str]]:
     """Yield the kind and the message of each drill's first violation."""
-    for kind, drill in DRILLS.items():
+    for kind, drill in drills.items():
         try:
             drill(Random(f"{seed}/drill/{kind}"))
         except DrillError as error:
