@@ -79,7 +79,7 @@ _NAMES = {
     "A job that can run is not given up": "given-up-job",
     "A cancelled job ends at once": "ignored-cancel",
     "Each part of the orchestrator passes its drill": """job-client job-worker job-scheduler job-limits node-files
-        node-keys node-transfers""",
+        node-keys node-routes node-transfers""",
     "An invalid job is refused": "invalid-job-accepted",
     "A job's state never goes back": "job-went-back two-endings",
     "A job's output is there when it has succeeded, and never changes": "missing-output changed-output",

@@ -73,7 +73,7 @@ The numbers are sections of Raft's paper.
 - silent-worker: a worker sends heartbeats, and soon tries again after a failed one.
 - job-client, job-worker, job-scheduler, job-limits: that part of the code for jobs passes its drill
   (clusters/orchestrator/simulation/drills/).
-- node-files, node-keys, node-transfers: so does that part of a node.
+- node-files, node-keys, node-routes, node-transfers: so does that part of a node.
 - workers-offline: after the last fault the leader considers every worker online.
 - no-recovery, no-final-reads, not-settled: after the last fault, the cluster responds and all nodes catch up.
   The message names the node that failed to do so, and that node's first error.

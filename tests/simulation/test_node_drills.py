@@ -9,7 +9,7 @@ import pytest
 from crosswind.clusters.orchestrator.simulation.drills.run import NODE_DRILLS, drill_violations
 from crosswind.harness.search.probe import probe
 from crosswind.harness.search.sweep import Campaign
-from crosswind.system.orchestrator.control_plane import events, requests, transport, wal
+from crosswind.system.orchestrator.control_plane import events, http, requests, silence, transport, wal
 
 
 def test_the_correct_code_passes():
@@ -22,6 +22,9 @@ def test_the_correct_code_passes():
         ("node-files", wal.Wal, "sync", "os.fdatasync", "with contextlib.suppress(OSError): os.fdatasync"),
         ("node-files", wal.Wal, "_save", "self._on_failure(error)", "pass"),
         ("node-files", events.EventFile, "flush", "self._fd = _create(self._path)", "self._fd = -1"),
+        ("node-files", wal.Wal, "_build_on", "if replayed.torn", "if not replayed.torn"),
+        ("node-routes", http.HttpServer, "_redirect", "_peers.get(leader or", "_peers.get(leader and"),
+        ("node-routes", silence.ReplicatedRegistry, "report", "offset_s) * 1000", "offset_s) * 1001"),
         ("node-transfers", transport._Link, "_stream_snapshot", "finally:", "else:"),
         ("node-keys", requests, "_reading", "- len(page)", "- len(page) - 1"),
         ("node-keys", requests, "_command", 'request.HasField("expected")', "request.expected"),
@@ -31,7 +34,7 @@ def test_a_drill_finds_a_bug(monkeypatch, kind, owner, name, correct, broken):
     function = getattr(owner, name)
     defined = {}
     source = textwrap.dedent(inspect.getsource(function)).replace(correct, broken)
-    exec(source, vars(sys.modules[function.__module__]), defined)
+    exec(f"from __future__ import annotations\n{source}", vars(sys.modules[function.__module__]), defined)
     monkeypatch.setattr(owner, name, defined[name])
     assert dict(drill_violations(0, NODE_DRILLS)).keys() == {kind}
 

@@ -6,6 +6,7 @@ forgotten job. A drill has no network and no disks, so it gets there in a few mi
 run.py        runs all drills of a seed
 files.py      the drill of a node whose disk fails
 keys.py       the drill of empty and large values
+routes.py     the drill of HTTP routes, metrics and redirects
 transfers.py  the drill of a leader whose snapshots break off
 client.py     the drill of the client
 worker.py     the drill of a worker's executor

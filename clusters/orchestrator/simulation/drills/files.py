@@ -1,4 +1,4 @@
-"""The drill of a node's files: each write and each sync fails once, and the event log fills up.
+"""The drill of a node's files: each write and each sync fails once, a write is torn, and the event log fills up.
 
 A simulated disk that fails ends its node by itself, so the real code never sees the error there.
 """
@@ -36,6 +36,7 @@ def drill(rng: Random) -> None:
             for number in itertools.count():
                 if not _fail_one_call(Path(scratch, f"{task} {number}"), task, number):
                     break
+        _tear_writes(Path(scratch, "torn"), rng)
         _fill_event_log(Path(scratch))
 
 
@@ -77,6 +78,27 @@ def _failing_call(directory: Path, number: int) -> Iterator[list[str]]:
         os, write=failing(os.write), fsync=failing(os.fsync), fdatasync=failing(os.fdatasync)
     ):
         yield failed_calls
+
+
+def _tear_writes(directory: Path, rng: Random) -> None:
+    """Tear the last write, in each way in turn. Only a second start shows whether the first has cleaned up."""
+    tears: list[Callable[[bytes], bytes]] = [
+        lambda frame: frame[: rng.randrange(1, len(frame))],
+        lambda frame: frame[:-1],
+        lambda frame: bytes(len(frame)),
+        lambda frame: b"",
+    ]
+    log = directory / "wal.jsonl"
+    for term, tear in enumerate(tears):
+        with contextlib.closing(Wal(directory, cluster="drill", node="node")) as wal:
+            expect_equal("a node's term after a torn write", wal.recovered.state.term, term)
+            wal.write([HardState(term + 1, None)], 1)
+            wal.write_queued()
+            wal.sync(wal.length_bytes)
+            synced = log.read_bytes()
+            wal.write([HardState(term + 2, None)], 2)
+            wal.write_queued()
+        log.write_bytes(synced + tear(log.read_bytes()[len(synced) :]))
 
 
 def _fill_event_log(directory: Path) -> None:

@@ -12,6 +12,7 @@ from crosswind.clusters.orchestrator.simulation.drills import (
     files,
     keys,
     limits,
+    routes,
     scheduler,
     transfers,
     worker,
@@ -25,7 +26,12 @@ DRILLS = {
     "job-scheduler": scheduler.drill,
     "job-limits": limits.drill,
 }
-NODE_DRILLS = {"node-files": files.drill, "node-keys": keys.drill, "node-transfers": transfers.drill}
+NODE_DRILLS = {
+    "node-files": files.drill,
+    "node-keys": keys.drill,
+    "node-routes": routes.drill,
+    "node-transfers": transfers.drill,
+}
 
 
 def drill_violations(
