@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.harness.by_hand.errors import ClusterUnavailable
 from crosswind.harness.by_hand.finding import find
 from crosswind.harness.by_hand.jobs.client import Jobs
 from crosswind.harness.by_hand.status import ClusterStatus, read_status
@@ -30,25 +31,13 @@ from crosswind.system.orchestrator.tls import connect
 if TYPE_CHECKING:
     from mypy_boto3_s3 import S3Client
 
+__all__ = ["ClusterClient", "ClusterUnavailable", "KeyState"]
+
 T = TypeVar("T")
 # After this long without an answer, the client asks another node. A shorter time finds a new leader sooner, but
 # gives up on a leader that is only slow.
 ATTEMPT_TIMEOUT_S = 3.0
 POLL_S = 0.2
-
-
-class ClusterUnavailable(ClusterError):
-    """Raised if no leader answered a request in time. The message says why, and what to do.
-
-    `may_have_happened` is true if the request was a write that may have taken effect, or may still take effect.
-
-        try:
-            cluster.put("owner", "ada")
-        except crosswind.ClusterUnavailable as error:
-            print(error, error.may_have_happened)
-    """
-
-    may_have_happened: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +111,7 @@ class ClusterClient:
         self._loop.close()
 
     def status(self) -> ClusterStatus:
-        """Return each node's role, term and commit index, and the workers. This also works without a leader."""
+        """Return the state of the nodes, the workers and the store. This also works without a leader."""
         return self._wait_for(read_status(self.location, self._conversations))
 
     def wait_for_leader(self) -> str:

@@ -7,9 +7,10 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http.client import HTTPException
+from urllib.error import HTTPError
 from urllib.request import ProxyHandler, build_opener
 
-from crosswind.clusters.orchestrator import sites
+from crosswind.clusters.orchestrator import object_store, sites
 from crosswind.harness.by_hand.location import Location
 from crosswind.system.orchestrator.attempt import AttemptRefusedError, AttemptUnresolvedError, Conversation
 from crosswind.system.orchestrator.pb import orchestrator_pb2 as pb
@@ -17,6 +18,7 @@ from crosswind.system.orchestrator.pb import orchestrator_pb2 as pb
 # A node that is silent for this long counts as unreachable. A paused node makes each status take this long.
 TIMEOUT_S = 2.0
 UNREACHABLE = "unreachable"
+STORE_IS_DOWN = "the object store is down, so no job can run; bring it back with `crosswind cluster heal`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,15 @@ class WorkerState:
 
 
 @dataclass(frozen=True, slots=True)
+class StoreState:
+    """The object store, as this client sees it. `status` is "online" or "down"."""
+
+    name: str
+    status: str
+    url: str
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterStatus:
     """The state of a cluster.
 
@@ -55,6 +66,7 @@ class ClusterStatus:
     leader:  the node whose leadership a majority has just confirmed, or None
     workers: empty without a leader, since only the leader knows them
     problem: why there is no leader, and the remedy; None if there is one
+    store:   the object store, which only jobs need
     """
 
     backend: str
@@ -62,11 +74,16 @@ class ClusterStatus:
     nodes: tuple[NodeState, ...]
     workers: tuple[WorkerState, ...]
     problem: str | None
+    store: StoreState
 
 
 async def read_status(location: Location, conversations: Mapping[str, Conversation]) -> ClusterStatus:
-    """Ask each node for its state, and the leader for the workers."""
-    nodes = tuple(await asyncio.gather(*(_node_state(location, *item) for item in conversations.items())))
+    """Ask each node and the store for its state, and the leader for the workers."""
+    node_states, store = await asyncio.gather(
+        asyncio.gather(*(_node_state(location, *item) for item in conversations.items())),
+        asyncio.to_thread(_store_state, location.store.url),
+    )
+    nodes = tuple(node_states)
 
     # A leader that is cut off may not know yet that it was replaced. So a node that claims to lead counts as the leader
     # only if a majority confirms that. Its answer to the request for the workers includes this confirmation.
@@ -75,8 +92,8 @@ async def read_status(location: Location, conversations: Mapping[str, Conversati
         newest = max(claimants, key=lambda node: node.term or 0)
         workers = await asyncio.to_thread(_confirmed_workers, newest.url)
         if workers is not None:
-            return ClusterStatus(location.backend, newest.name, nodes, workers, problem=None)
-    return ClusterStatus(location.backend, None, nodes, (), _why_no_leader(nodes))
+            return ClusterStatus(location.backend, newest.name, nodes, workers, problem=None, store=store)
+    return ClusterStatus(location.backend, None, nodes, (), _why_no_leader(nodes), store)
 
 
 async def _node_state(location: Location, name: str, conversation: Conversation) -> NodeState:
@@ -89,6 +106,18 @@ async def _node_state(location: Location, name: str, conversation: Conversation)
     return NodeState(
         name, cloud, answer.role, url, answer.term, answer.commit_index, answer.leader_id or None
     )
+
+
+def _store_state(url: str) -> StoreState:
+    try:
+        build_opener(ProxyHandler({})).open(url, timeout=TIMEOUT_S).close()
+        is_online = True
+    except HTTPError as refusal:
+        refusal.close()
+        is_online = refusal.code < 500  # The request has no signature, so a healthy store refuses it.
+    except (OSError, HTTPException):
+        is_online = False
+    return StoreState(object_store.NAME, "online" if is_online else "down", url)
 
 
 def _confirmed_workers(url: str) -> tuple[WorkerState, ...] | None:

@@ -64,6 +64,7 @@ def test_a_line_may_be_as_long_as_the_limit_and_no_longer(monkeypatch, cuts):
     monkeypatch.setattr(lines, "MAX_LINE_BYTES", 100)
     monkeypatch.setattr(lines, "OVERSHOOT_BYTES", 4)
     assert read(b"a\n" + b"x" * 100 + b"\nb", cuts, 16) == ["a", "x" * 100, "b"]
+    assert read(b"\xef\xbb\xbf" + b"x" * 100 + b"\r\nb", cuts, 1) == ["x" * 100, "b"]
     with pytest.raises(JobError, match="longer") as caught:
         read(b"a\n" + b"x" * 101 + b"\nb", cuts, 16)
     assert caught.value.location == "a.txt, line 2"

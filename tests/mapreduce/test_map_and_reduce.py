@@ -2,6 +2,8 @@
 
 import io
 import json
+import marshal
+import pickle
 import re
 import tracemalloc
 from collections import Counter
@@ -10,7 +12,7 @@ from tempfile import TemporaryFile
 
 import pytest
 
-from crosswind.system.orchestrator.mapreduce import mapper, program, runs
+from crosswind.system.orchestrator.mapreduce import encoding, mapper, program, runs
 from crosswind.system.orchestrator.mapreduce.errors import JobError
 from crosswind.system.orchestrator.mapreduce.reducer import reduce_records
 from crosswind.system.orchestrator.worker.storage import StoreError
@@ -24,14 +26,16 @@ def run(source, data, reducers=3, arguments=None):
     job = program.load(source.encode(), "job.py", arguments or {})
     output = io.BytesIO()
     with TemporaryFile() as spills, TemporaryFile() as shuffle:
-        task = mapper.Mapper(job, reducers, spills)
+        task = mapper.Mapper(job, reducers, spills, print)
         task.read(reader_of(data, 0, len(data)))
         sizes = task.write(shuffle)
         shuffle.flush()
         file = runs.RunFile(shuffle)
         start = 0
         for size in sizes:
-            reduce_records(job, file.merged(list(file.runs_in(runs.Span(start, start + size)))), output)
+            reduce_records(
+                job, file.merged(list(file.runs_in(runs.Span(start, start + size)))), output, print
+            )
             start += size
     return sorted(json.loads(line) for line in output.getvalue().splitlines())
 
@@ -137,3 +141,13 @@ def test_a_change_of_any_byte_of_a_run_is_noticed():
             damaged = runs.RunFile(file)
             with pytest.raises(StoreError, match="damaged"):
                 list(damaged.merged(list(damaged.runs_in(span))))
+
+
+def test_a_record_of_an_earlier_release_can_be_read():
+    record = (("a", 1), [{"b": (1.5, {2})}])
+    assert encoding.decode(marshal.dumps(record)) == record
+
+
+def test_a_record_cannot_name_another_class():
+    with pytest.raises(JobError, match="Counter"):
+        encoding.decode(pickle.dumps(("a", [Counter()])))

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 # The input's one line is a statement that `map` runs.
 SOURCE = b"""
-import os, pathlib
+import multiprocessing, os, pathlib, subprocess, sys, time
 def map(file, line):
     print("this must not disturb the replies")
     exec(line)
@@ -54,7 +54,7 @@ class Leader:
 def assignment_of(bucket, name, statement):
     bucket.write("job.py", io.BytesIO(SOURCE))
     bucket.write(f"input/{name}", io.BytesIO(statement.encode()))
-    [split] = uploads.cut(bucket.objects(f"input/{name}"), 10_000)
+    split = uploads.whole(bucket.find(f"input/{name}"))
     return pb.Assignment(
         attempt=pb.AttemptId(job_id="job", phase=pb.MAP, number=1),
         program=pb.Program(key="job.py", sha256=hashlib.sha256(SOURCE).hexdigest()),
@@ -67,11 +67,21 @@ def assignment_of(bucket, name, statement):
 
 
 async def start_endless_attempt(executor, bucket, pid_file):
-    """Return the running task and the pid of its child. The child computes without ever releasing the GIL."""
-    statement = f"pathlib.Path({str(pid_file)!r}).write_text(str(os.getpid())); sum(range(10**15))"
-    task = asyncio.create_task(executor.execute(assignment_of(bucket, "endless", statement)))
+    """Return the running task, and the pids of its child, of a fork of that, and of a daemon that it has started.
+
+    The child computes without ever releasing the GIL.
+    """
+    statements = [
+        "fork = multiprocessing.get_context('fork').Process(target=time.sleep, args=[200])",
+        "fork.start()",
+        "is_linux = sys.platform == 'linux'",
+        "daemon = int(subprocess.check_output('sleep 200 >&- & echo $!', shell=True, start_new_session=is_linux))",
+        f"pathlib.Path({str(pid_file)!r}).write_text('%d %d %d' % (os.getpid(), fork.pid, daemon))",
+        "sum(range(10**15))",
+    ]
+    task = asyncio.create_task(executor.execute(assignment_of(bucket, "endless", "; ".join(statements))))
     assert await until(lambda: pid_file.exists() and pid_file.read_text(), 60, 0.02, what="the child")
-    return task, int(pid_file.read_text())
+    return task, list(map(int, pid_file.read_text().split()))
 
 
 def test_each_way_in_which_an_attempt_ends(s3_server, aws_credentials, tmp_path):
@@ -96,17 +106,35 @@ def test_each_way_in_which_an_attempt_ends(s3_server, aws_credentials, tmp_path)
         await executor.execute(assignment_of(bucket, "exits", "os._exit(3)"))
         assert "exited with code 3" in leader.outcomes.pop().message
 
-        task, pid = await start_endless_attempt(executor, bucket, tmp_path / "killed")
-        os.kill(pid, signal.SIGKILL)
-        await task
+        await executor.execute(
+            assignment_of(bucket, "reads", "assert subprocess.check_output(['cat']) == b''")
+        )
+        assert leader.outcomes.pop().parts
+
+        statement = "os.fork() or sys.exit(3); assert os.waitstatus_to_exitcode(os.wait()[1]) == 3"
+        await executor.execute(assignment_of(bucket, "forks", statement))
+        assert leader.outcomes.pop().parts
+
+        await executor.execute(assignment_of(bucket, "base", "raise BaseException('odd')"))
+        assert "BaseException: odd" in leader.outcomes.pop().message
+
+        always_killed = assignment_of(bucket, "killed", "os.kill(os.getpid(), 9)")
+        always_killed.attempt.number = 4
+        await executor.execute(always_killed)
+        assert leader.outcomes.pop().is_user_error
+
+        task, pids = await start_endless_attempt(executor, bucket, tmp_path / "killed")
+        os.kill(pids[0], signal.SIGKILL)
+        await asyncio.wait_for(task, 100)
+        assert not any(map(psutil.pid_exists, pids))
         assert not leader.outcomes.pop().is_user_error
 
-        task, pid = await start_endless_attempt(executor, bucket, tmp_path / "cancelled")
+        task, pids = await start_endless_attempt(executor, bucket, tmp_path / "cancelled")
         renewals = leader.renewals
         assert await until(lambda: leader.renewals > renewals + 2, 60, 0.02, what="the child")
         leader.state = pb.ATTEMPT_CANCELLED
         await task
-        assert not psutil.pid_exists(pid)
+        assert not any(map(psutil.pid_exists, pids))
         assert leader.outcomes == []
 
     async def run():

@@ -157,6 +157,7 @@ class _SimChildren(Children):
         for step in notes.steps:
             if isinstance(step, pb.Result):
                 step.ClearField("seconds")  # it is real time, which differs from run to run
+                step.ClearField("lines_read")  # a longer log entry would change the steps of stored schedules
             if isinstance(step, pb.Result | pb.Failure):
                 outcome.set_result(step)
             elif not await self._change_store(step):

@@ -5,20 +5,23 @@ from __future__ import annotations
 import contextlib
 import os
 import time
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Protocol, TypeVar
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.harness.by_hand.errors import ClusterUnavailable
 from crosswind.harness.by_hand.jobs.job import Job, from_record
 from crosswind.harness.by_hand.jobs.submission import Submission
+from crosswind.harness.by_hand.jobs.upload import try_briefly
 from crosswind.harness.by_hand.location import Location
+from crosswind.harness.by_hand.status import STORE_IS_DOWN
 from crosswind.system.orchestrator.jobs import records
 from crosswind.system.orchestrator.jobs.client import JobClient, NoSuchJob, Refused, Rejected, Unresolved
 from crosswind.system.orchestrator.mapreduce import output, uploads
 from crosswind.system.orchestrator.mapreduce.bucket import Credentials, S3Bucket
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
-from crosswind.system.orchestrator.worker.storage.errors import StoreError
+from crosswind.system.orchestrator.worker.storage.errors import StoreError, StoreUnavailable
 
 T = TypeVar("T")
 POLL_S = 0.1
@@ -39,7 +42,7 @@ class Jobs:
             cluster.jobs.wait(job.id)
             counts = dict(cluster.jobs.output(job.id))
 
-    Every method raises ClusterUnavailable if no leader answers, and ClusterError for other problems.
+    Every method raises ClusterUnavailable if no leader or no store answers, and ClusterError for other problems.
     """
 
     def __init__(
@@ -70,6 +73,7 @@ class Jobs:
         reducers: int | None = None,
         split_bytes: int | None = None,
         arguments: Mapping[str, str] | None = None,
+        skip_header: bool = False,
         on_upload: Callable[[int, int], None] = lambda done_bytes, total_bytes: None,
     ) -> Job:
         """Upload the local files and submit a job. Return it as soon as the cluster has accepted it.
@@ -79,6 +83,7 @@ class Jobs:
         reducers:    the number of reduce tasks. By default, this and `split_bytes` follow the size of the input
         split_bytes: the most input that one map task gets
         arguments:   replace entries of the program's dict ARGUMENTS
+        skip_header: whether to leave out the first line of each file
         on_upload:   is called with the bytes that are uploaded, and all bytes
         """
         with _store_errors():
@@ -89,20 +94,28 @@ class Jobs:
                 reducers=reducers,
                 split_bytes=split_bytes,
                 arguments=arguments or {},
+                skip_header=skip_header,
             )
             try:
                 spec = submission.upload(on_upload)
-            except (ClusterError, KeyboardInterrupt):
-                self._remove(uploads.upload_prefix(submission.id))
+            except BaseException:
+                try_briefly(lambda: self._remove(uploads.upload_prefix(submission.id)))
                 raise
         try:
-            return from_record(self._wait_for(self._leader.submit(spec)))
+            record = self._wait_for(self._leader.submit(spec))
         except Unresolved as error:
             # The job may run, so its uploads stay.
             raise self._error(error) from None
         except Refused as refusal:
             self._remove(uploads.upload_prefix(submission.id))
             raise self._error(refusal) from None
+        if not record.spec.HasField("input"):
+            # The leader has dropped the fields that it does not know, so the job would read the wrong bytes.
+            self.cancel(spec.id)
+            raise ClusterError(
+                "the cluster runs an earlier release; start it again, in containers after `make build`"
+            )
+        return from_record(record)
 
     def get(self, job_id: str) -> Job:
         """Return a job with its attempts."""
@@ -137,6 +150,14 @@ class Jobs:
 
     def output(self, job_id: str) -> Iterator[tuple[Any, Any]]:
         """Return an iterator over the (key, value) pairs of a job's output. Only a job that has succeeded has one."""
+        return self._records(self._output_parts(job_id))
+
+    def has_mixed_keys(self, job_id: str) -> bool:
+        """Return whether a job's output has both strings and other keys, such as "1" and 1."""
+        with _store_errors():
+            return output.has_mixed_keys(self._bucket, self._output_parts(job_id))
+
+    def _output_parts(self, job_id: str) -> Sequence[pb.Part]:
         try:
             record = self._wait_for(self._leader.get(job_id))
         except NoSuchJob as refusal:
@@ -145,7 +166,7 @@ class Jobs:
                 parts = output.published_parts(self._bucket, job_id)
             if parts is None:
                 raise self._error(refusal) from None
-            return self._records(parts)
+            return parts
         except (Refused, Unresolved) as error:
             raise self._error(error) from None
 
@@ -154,7 +175,7 @@ class Jobs:
             raise ClusterError(
                 f"{job_id} has no output: its state is {state}; see `crosswind cluster job {job_id}`"
             )
-        return self._records(record.output)
+        return record.output
 
     @cached_property
     def _bucket(self) -> S3Bucket:
@@ -195,5 +216,7 @@ class Jobs:
 def _store_errors() -> Iterator[None]:
     try:
         yield
+    except StoreUnavailable as error:
+        raise ClusterUnavailable(f"{STORE_IS_DOWN} ({error})") from None
     except StoreError as error:
         raise ClusterError(str(error)) from None

@@ -44,6 +44,10 @@ class Job:
     manifest:          if the job has succeeded, the URL of the object that names its output
     output_records:    if it has succeeded, the number of records in its output; None in a list of jobs
     failure:           if it has failed, why: the error, its place in the input, the record and the traceback
+    input_files:       the number of its input files; None if its submitter did not count them
+    input_lines:       the lines that its finished map tasks have read; None in a list of jobs, and without input_files
+    skipped:           what its inputs contain but it does not read, such as "1 hidden: books/.git"
+    warnings:          what its tasks found legal, but probably not intended; at most one from each task
     """
 
     id: str
@@ -57,6 +61,10 @@ class Job:
     manifest: str | None
     output_records: int | None
     failure: str | None
+    input_files: int | None = None
+    input_lines: int | None = None
+    skipped: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
     @property
     def has_ended(self) -> bool:
@@ -70,6 +78,10 @@ def from_record(job: pb.Job) -> Job:
         )
         for phase in job.phases
     )
+    results = [
+        attempt.result for task in job.tasks for attempt in records.attempts_in(task, pb.ATTEMPT_FINISHED)
+    ]
+    is_counted = job.spec.HasField("input")
     return Job(
         id=job.spec.id,
         name=job.spec.name,
@@ -82,6 +94,10 @@ def from_record(job: pb.Job) -> Job:
         manifest=f"s3://{job.spec.bucket}/{job.manifest_key}" if job.manifest_key else None,
         output_records=sum(part.records for part in job.output) if job.output else None,
         failure=_describe(job.failure) if job.HasField("failure") else None,
+        input_files=job.spec.input.files if is_counted else None,
+        input_lines=sum(result.lines_read for result in results) if is_counted and job.tasks else None,
+        skipped=tuple(job.spec.input.skipped),
+        warnings=tuple(dict.fromkeys(result.warning for result in results if result.warning)),
     )
 
 

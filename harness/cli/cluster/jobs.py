@@ -6,16 +6,29 @@ import argparse
 import json
 import math
 import sys
+import time
 from dataclasses import asdict
 
+from crosswind.harness.by_hand.errors import ClusterUnavailable
 from crosswind.harness.by_hand.jobs.job import Job
 from crosswind.harness.by_hand.jobs.submission import MIB
-from crosswind.harness.cli.cluster.command import EXIT_NO, Commands, add_command, add_format_flag, connect
+from crosswind.harness.cli.cluster.command import (
+    EXIT_NO,
+    EXIT_UNKNOWN,
+    Commands,
+    add_command,
+    add_format_flag,
+    connect,
+)
 from crosswind.harness.cli.cluster.keys import utf8_text
+from crosswind.harness.cli.cluster.records import as_cell, as_json, print_json
 from crosswind.harness.cli.cluster.status import table
 from crosswind.harness.status_line import StatusLine
 
 BAR_WIDTH = 24
+# Without a terminal, a long upload prints a line this often.
+UPLOAD_LINE_EVERY_S = 3.0
+MAX_WARNINGS = 5
 
 
 def add_commands(commands: Commands) -> None:
@@ -40,6 +53,7 @@ def add_commands(commands: Commands) -> None:
         metavar="NAME=VALUE",
         help="set an entry of the program's dict ARGUMENTS; may be repeated",
     )
+    parser.add_argument("--skip-header", action="store_true", help="leave out the first line of each file")
     parser.add_argument("--detach", action="store_true", help="print only the job's id, and do not wait")
 
     add_format_flag(add_command(commands, "jobs", "list the jobs", list_jobs))
@@ -64,6 +78,7 @@ def submit(options: argparse.Namespace) -> int:
             reducers=options.reducers,
             split_bytes=options.split_bytes,
             arguments=dict(options.arg),
+            skip_header=options.skip_header,
             on_upload=progress.show_upload,
         )
         progress.clear()
@@ -71,7 +86,11 @@ def submit(options: argparse.Namespace) -> int:
             print(job.id)
             return 0
         print(f"{job.id} submitted; it goes on if you press Ctrl-C", flush=True)
-        job = cluster.jobs.wait(job.id, on_progress=progress.show_job)
+        try:
+            job = cluster.jobs.wait(job.id, on_progress=progress.show_job)
+        except ClusterUnavailable as error:
+            progress.clear()
+            return _report_unknown_state(job.id, error)
     print(describe(job))
     return _exit_code(job)
 
@@ -80,7 +99,7 @@ def list_jobs(options: argparse.Namespace) -> int:
     with connect(options) as cluster:
         jobs = cluster.jobs.list()
     if options.format == "json":
-        print(json.dumps([asdict(job) for job in jobs], indent=2))
+        print_json(json.dumps([asdict(job) for job in jobs], indent=2, ensure_ascii=False))
     elif jobs:
         rows = [(job.id, job.state, _tasks_done(job), _duration(job.seconds), job.name) for job in jobs]
         print(table(("job", "state", "tasks", "time", "name"), rows))
@@ -91,12 +110,16 @@ def list_jobs(options: argparse.Namespace) -> int:
 
 def show_job(options: argparse.Namespace) -> int:
     with connect(options) as cluster, _Progress() as progress:
-        if options.wait:
-            job = cluster.jobs.wait(options.id, on_progress=progress.show_job)
-        else:
-            job = cluster.jobs.get(options.id)
+        try:
+            if options.wait:
+                job = cluster.jobs.wait(options.id, on_progress=progress.show_job)
+            else:
+                job = cluster.jobs.get(options.id)
+        except ClusterUnavailable as error:
+            progress.clear()
+            return _report_unknown_state(options.id, error)
     if options.format == "json":
-        print(json.dumps(asdict(job), indent=2))
+        print_json(json.dumps(asdict(job), indent=2, ensure_ascii=False))
         return _exit_code(job)
 
     print(describe(job))
@@ -119,11 +142,13 @@ def show_job(options: argparse.Namespace) -> int:
 
 def print_output(options: argparse.Namespace) -> int:
     with connect(options) as cluster:
+        # As plain text, the key "1" would look like the key 1.
+        show_key = as_json if cluster.jobs.has_mixed_keys(options.id) else as_cell
         for key, value in cluster.jobs.output(options.id):
             if options.format == "json":
-                print(json.dumps([key, value]))
+                print_json(as_json([key, value]))
             else:
-                print(f"{_cell(key)}\t{_cell(value)}")
+                print(f"{show_key(key)}\t{as_cell(value)}")
     return 0
 
 
@@ -149,6 +174,12 @@ def describe(job: Job) -> str:
         attempts = sum(attempt.phase == phase.name for attempt in job.attempts)
         rows.append((phase.name, f"{phase.finished_tasks}/{phase.tasks}", attempts, _duration(phase.seconds)))
     lines = [headline, "", table(("phase", "tasks", "attempts", "time"), rows), ""]
+    if job.input_files is not None and job.input_lines is not None:
+        lines.append(f"input: {_counted(job.input_files, 'file')}, {_counted(job.input_lines, 'line')} read")
+    lines += [f"skipped {line}" for line in job.skipped]
+    lines += [f"warning: {warning}" for warning in job.warnings[:MAX_WARNINGS]]
+    if len(job.warnings) > MAX_WARNINGS:
+        lines.append(f"to see all {len(job.warnings)} warnings: crosswind cluster job {job.id} --format json")
     lines.append(f"between clouds: {_size(job.cross_cloud_bytes)}")
     if job.manifest is not None:
         lines.append(f"output: {job.output_records:,} records, listed in {job.manifest}")
@@ -159,10 +190,11 @@ def describe(job: Job) -> str:
 
 
 class _Progress:
-    """The progress bar, which only a terminal shows."""
+    """The progress bar on a terminal. Elsewhere only a long upload shows its progress, in plain lines."""
 
     def __init__(self) -> None:
         self._line = StatusLine(sys.stderr, is_on=sys.stderr.isatty())
+        self._last_line_s = time.monotonic()
 
     def __enter__(self) -> _Progress:
         return self
@@ -174,8 +206,14 @@ class _Progress:
         self._line.clear()
 
     def show_upload(self, done_bytes: int, total_bytes: int) -> None:
-        if total_bytes:
-            self._show(done_bytes / total_bytes, f"uploaded {_size(done_bytes)} of {_size(total_bytes)}")
+        if not total_bytes:
+            return
+        text = f"uploaded {_size(done_bytes)} of {_size(total_bytes)}"
+        if sys.stderr.isatty():
+            self._show(done_bytes / total_bytes, text)
+        elif 0 < done_bytes < total_bytes and time.monotonic() - self._last_line_s >= UPLOAD_LINE_EVERY_S:
+            print(text, file=sys.stderr)
+            self._last_line_s = time.monotonic()
 
     def show_job(self, job: Job) -> None:
         if job.state == "pending":
@@ -195,11 +233,14 @@ def _exit_code(job: Job) -> int:
     return EXIT_NO if job.state in ("failed", "cancelled") else 0
 
 
-def _cell(value: object) -> str:
-    """Return plain text as it is. Return JSON for anything else, so that no tab or line end can break the columns."""
-    if isinstance(value, str) and value.isprintable():
-        return value
-    return json.dumps(value)
+def _report_unknown_state(job_id: str, error: ClusterUnavailable) -> int:
+    """Say that nobody can be asked about a job, and return an exit code that a failed job does not have."""
+    print(f"crosswind: the state of {job_id} is unknown, and it may still succeed; {error}", file=sys.stderr)
+    return EXIT_UNKNOWN
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"
 
 
 def _tasks_done(job: Job) -> str:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import argparse
-import json
 import sys
 from dataclasses import asdict
 
 from crosswind.harness.cli.cluster.command import EXIT_NO, Commands, add_command, add_format_flag, connect
+from crosswind.harness.cli.cluster.records import as_json, print_json
 
 
 def add_commands(commands: Commands) -> None:
@@ -48,7 +48,7 @@ def get(options: argparse.Namespace) -> int:
         lines.insert(0, state.value)
 
     if options.format == "json":
-        print(json.dumps(asdict(state)))
+        print_json(as_json(asdict(state)))
     elif lines:
         print("\n".join(lines))
     else:

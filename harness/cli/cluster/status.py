@@ -9,12 +9,14 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 
-from crosswind.harness.by_hand.status import ClusterStatus
+from crosswind.harness.by_hand.status import STORE_IS_DOWN, ClusterStatus
 from crosswind.harness.cli.cluster.command import EXIT_NO, Commands, add_command, add_format_flag, connect
 
 
 def add_commands(commands: Commands) -> None:
-    parser = add_command(commands, "status", "show roles, terms, commit indexes and workers", show_status)
+    parser = add_command(
+        commands, "status", "show roles, terms, commit indexes, workers and the store", show_status
+    )
     add_format_flag(parser)
     add_command(commands, "leader", "wait for a leader, and print its name", show_leader)
 
@@ -32,14 +34,16 @@ def show_status(options: argparse.Namespace) -> int:
         print(json.dumps(asdict(status), indent=2))
     else:
         print(describe(status), flush=True)
-    if status.problem is None:
-        return 0
-    print(f"crosswind: {status.problem}", file=sys.stderr)
-    return EXIT_NO
+    problems = [status.problem] if status.problem else []
+    if status.store.status == "down":
+        problems.append(STORE_IS_DOWN)
+    for problem in problems:
+        print(f"crosswind: {problem}", file=sys.stderr)
+    return EXIT_NO if problems else 0
 
 
 def describe(status: ClusterStatus) -> str:
-    """Return a headline, a table of the nodes, and a table of the workers."""
+    """Return a headline, a table of the nodes, a table of the workers, and the store's state."""
     paragraphs = [f"{status.leader or 'no node'} leads the cluster in {status.backend}"]
     node_rows = [
         (node.name, node.cloud, node.role, node.term, node.commit_index, node.url) for node in status.nodes
@@ -52,6 +56,7 @@ def describe(status: ClusterStatus) -> str:
         paragraphs.append(table(("worker", "cloud", "status", "last seen"), worker_rows))
     elif status.leader:
         paragraphs.append("no worker has registered yet")
+    paragraphs.append(f"the object store {status.store.name} is {status.store.status}: {status.store.url}")
     return "\n\n".join(paragraphs)
 
 

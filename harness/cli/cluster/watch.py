@@ -73,6 +73,7 @@ def _describe_cluster(status: ClusterStatus) -> dict[str, str]:
     lines["leader"] = status.problem or f"a majority confirms {status.leader} as the leader"
     for worker in status.workers:
         lines[f"worker {worker.name}"] = f"{worker.name}: {worker.status}"
+    lines["store"] = f"the object store: {status.store.status}"
     return lines
 
 

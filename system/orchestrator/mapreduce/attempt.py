@@ -14,9 +14,11 @@ from pathlib import PurePosixPath
 from tempfile import TemporaryFile
 from typing import IO
 
+from crosswind.system.orchestrator.jobs.limits import MAX_MESSAGE_CHARACTERS
 from crosswind.system.orchestrator.mapreduce import output, program, uploads
 from crosswind.system.orchestrator.mapreduce.bucket import PARALLEL_REQUESTS, Bucket
 from crosswind.system.orchestrator.mapreduce.errors import JobError
+from crosswind.system.orchestrator.mapreduce.inputs import Inputs
 from crosswind.system.orchestrator.mapreduce.lines import LineReader
 from crosswind.system.orchestrator.mapreduce.mapper import Mapper
 from crosswind.system.orchestrator.mapreduce.reducer import reduce_records
@@ -40,20 +42,14 @@ class Attempt:
         self.bucket = bucket
         self._report = report
         self._started_s = time.monotonic()
+        self._warning = ""
 
     def run(self) -> None:
         run_phase = {pb.MAP: self._map, pb.REDUCE: self._reduce, pb.PUBLISH: self._publish}
         try:
             run_phase[self.assignment.attempt.phase]()
         except JobError as error:
-            failure = pb.Failure(
-                message=_encodable(str(error)),
-                traceback=_encodable(error.traceback),
-                record=error.record,
-                location=error.location,
-                is_user_error=True,
-            )
-            self._report(failure)
+            self._report(failure_of(error))
         except (StoreError, OSError) as error:
             self._report(pb.Failure(message=str(error)))
 
@@ -68,6 +64,7 @@ class Attempt:
 
     def report(self, result: pb.Result) -> None:
         result.seconds = time.monotonic() - self._started_s
+        result.warning = self._warning[-MAX_MESSAGE_CHARACTERS:]
         self._report(result)
 
     def object_key(self) -> str:
@@ -89,17 +86,25 @@ class Attempt:
         uploaded = self.bucket.objects(uploads.upload_prefix(self.assignment.attempt.job_id))
         return [info.key for info in written + uploaded if info.key not in kept_keys]
 
+    def _warn(self, warning: str) -> None:
+        self._warning = self._warning or warning
+
     def _map(self) -> None:
-        split = self.assignment.split
-        reader = LineReader(self.bucket, split, uploads.input_name(self.assignment.attempt.job_id, split.key))
+        inputs = Inputs(self.bucket, self.assignment.split)
+        result = pb.Result()
         key = self.object_key()
         with TemporaryFile() as spill_file, TemporaryFile() as content:
-            mapper = Mapper(self._load_program(), self.assignment.reducers, spill_file)
-            mapper.read(reader)
+            mapper = Mapper(self._load_program(), self.assignment.reducers, spill_file, self._warn)
+            for split in inputs.splits:
+                name = split.file.name or uploads.input_name(self.assignment.attempt.job_id, split.key)
+                reader = LineReader(inputs, split, name, self._warn)
+                mapper.read(reader)
+                result.bytes_read += reader.bytes_read
+                result.lines_read += reader.lines_read
             sizes = mapper.write(content)
 
             # The object has the data for all reducers, one after the other. A part is the range of one reducer.
-            result = pb.Result(bytes_read=reader.bytes_read, bytes_written=sum(sizes))
+            result.bytes_written = sum(sizes)
             start = 0
             for partition, size_bytes in enumerate(sizes):
                 if size_bytes:
@@ -114,7 +119,7 @@ class Attempt:
             downloaded = self._download(self.parts_to_reduce(), downloads)
             run_file = RunFile(downloads)
             records = run_file.merged(list(run_file.runs_in(downloaded)))
-            count = reduce_records(job_program, records, content)
+            count = reduce_records(job_program, records, content, self._warn)
 
             size_bytes = content.tell()
             content.seek(0)
@@ -169,6 +174,16 @@ class Attempt:
                 f"the program {reference.key} was changed after the job was submitted; submit it again"
             )
         return program.load(source, PurePosixPath(reference.key).name, arguments)
+
+
+def failure_of(error: JobError) -> pb.Failure:
+    return pb.Failure(
+        message=_encodable(str(error)),
+        traceback=_encodable(error.traceback),
+        record=_encodable(error.record),
+        location=error.location,
+        is_user_error=True,
+    )
 
 
 def _parse_arguments(text: str) -> dict[str, str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ from crosswind.system.orchestrator.worker.storage.errors import translated
 
 if TYPE_CHECKING:
     from mypy_boto3_s3 import S3Client
-    from mypy_boto3_s3.type_defs import GetObjectRequestTypeDef
+    from mypy_boto3_s3.type_defs import CompletedPartTypeDef, GetObjectRequestTypeDef
 
 CHUNK_BYTES = 256 * 1024
 CONNECT_TIMEOUT_S = 2
@@ -102,6 +102,43 @@ class S3Bucket:
         # Stores disagree about the checksum that a request for many objects needs, so each gets its own request.
         with ThreadPoolExecutor(PARALLEL_REQUESTS) as pool:
             list(pool.map(remove_one, keys))
+
+    def find(self, key: str) -> ObjectInfo | None:
+        """Return the object with exactly this key, or None. Some stores have objects that they do not list."""
+        with translated(f"read s3://{self.name}/{key}"):
+            try:
+                response = self._client.head_object(Bucket=self.name, Key=key)
+            except self._client.exceptions.ClientError as error:
+                if error.response["Error"]["Code"] == "404":
+                    return None
+                raise
+        return ObjectInfo(key, response.get("ContentLength", 0), response.get("ETag", ""))
+
+    def begin_parts(self, key: str) -> str:
+        """Begin a multipart upload, and return its id."""
+        with translated(f"write s3://{self.name}/{key}"):
+            return self._client.create_multipart_upload(Bucket=self.name, Key=key)["UploadId"]
+
+    def write_part(self, key: str, upload_id: str, number: int, data: bytes) -> str:
+        """Upload a part, and return its ETag. The first one has the number 1."""
+        with translated(f"write s3://{self.name}/{key}"):
+            response = self._client.upload_part(
+                Bucket=self.name, Key=key, UploadId=upload_id, PartNumber=number, Body=data
+            )
+        return response["ETag"]
+
+    def join_parts(self, key: str, upload_id: str, etags: Sequence[str]) -> None:
+        parts: list[CompletedPartTypeDef] = [
+            {"PartNumber": number, "ETag": etag} for number, etag in enumerate(etags, start=1)
+        ]
+        with translated(f"write s3://{self.name}/{key}"):
+            self._client.complete_multipart_upload(
+                Bucket=self.name, Key=key, UploadId=upload_id, MultipartUpload={"Parts": parts}
+            )
+
+    def drop_parts(self, key: str, upload_id: str) -> None:
+        with translated(f"remove the parts of s3://{self.name}/{key}"):
+            self._client.abort_multipart_upload(Bucket=self.name, Key=key, UploadId=upload_id)
 
 
 def _create_client(endpoint: str | None, credentials: Credentials | None) -> S3Client:

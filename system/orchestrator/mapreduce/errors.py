@@ -1,5 +1,10 @@
 """The error that a job's author has to fix."""
 
+from collections.abc import Callable
+
+# Takes a line for the job's summary, about something that is legal but probably not intended.
+Warn = Callable[[str], None]
+
 
 class JobError(Exception):
     """The program or the input of a job is wrong.

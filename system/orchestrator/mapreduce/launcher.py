@@ -17,16 +17,24 @@ import multiprocessing
 import os
 import signal
 import sys
+from collections.abc import Callable
 from functools import cache, partial
 from multiprocessing.connection import wait
 from typing import IO
 
 from google.protobuf.json_format import MessageToDict, ParseDict
 
-from crosswind.system.orchestrator.mapreduce.attempt import Attempt, Outcome
+from crosswind.system.orchestrator.mapreduce import processes
+from crosswind.system.orchestrator.mapreduce.attempt import Attempt, Outcome, failure_of
 from crosswind.system.orchestrator.mapreduce.bucket import Bucket, S3Bucket
+from crosswind.system.orchestrator.mapreduce.program import user_error
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 from crosswind.system.orchestrator.worker.storage.errors import StoreError
+
+# How soon the launcher notices the death of a child that has forked.
+POLL_S = 0.1
+# A task keeps many small lists. With Python's default of 700, its garbage collector would look at them again and again.
+ALLOCATIONS_PER_COLLECTION = 20_000
 
 
 def serve(endpoint: str, attempt_class: type[Attempt] = Attempt) -> None:
@@ -41,6 +49,7 @@ def serve(endpoint: str, attempt_class: type[Attempt] = Attempt) -> None:
     # open connection that they would inherit.
     open_bucket = cache(partial(S3Bucket, endpoint))
 
+    processes.adopt_orphans()
     with contextlib.suppress(BrokenPipeError), replies:
         for line in sys.stdin:
             [(verb, fields)] = json.loads(line).items()
@@ -51,16 +60,41 @@ def serve(endpoint: str, attempt_class: type[Attempt] = Attempt) -> None:
             else:
                 work = partial(_discard, assignment, bucket)
 
-            gc.freeze()  # Otherwise the child's garbage collector would touch, and so copy, all inherited pages.
-            child = multiprocessing.get_context("fork").Process(target=work)
-            child.start()
-            # The worker sends nothing while a child runs, so stdin is ready only if it was closed.
-            if sys.stdin in wait([sys.stdin, child.sentinel]):  # type: ignore[list-item]
-                child.kill()
-                child.join()
-                return
+            _send(replies, {"exit": _run_in_child(work, replies)})
+
+
+def _run_in_child(work: Callable[[], None], replies: IO[str]) -> int | None:
+    """Run a child until it ends or stdin is closed. End all processes that it has started, and return its exit code."""
+    gc.freeze()  # Otherwise the child's garbage collector would touch, and so copy, all inherited pages.
+    child = multiprocessing.get_context("fork").Process(target=_be_child, args=(work, replies))
+    child.start()
+    assert child.pid is not None
+    # The sentinel alone is not enough, because a process that the child has forked keeps it open.
+    while child.is_alive():
+        processes.reap_orphans(child.pid)
+        # The worker sends nothing while a child runs, so stdin is ready only if it was closed.
+        if wait([sys.stdin.fileno(), child.sentinel], POLL_S):
+            child.kill()
             child.join()
-            _send(replies, {"exit": child.exitcode})
+    processes.end_leftovers(child.pid)
+    return child.exitcode
+
+
+def _be_child(work: Callable[[], None], replies: IO[str]) -> None:
+    processes.become_task()
+    # A process that the program forks must neither report, nor hide the launcher's end from the worker.
+    os.register_at_fork(after_in_child=replies.close)
+    gc.set_threshold(ALLOCATIONS_PER_COLLECTION)
+    try:
+        work()
+    except BaseException as error:
+        if replies.closed:
+            raise
+        _send_outcome(replies, failure_of(user_error("the task", error)))
+    # A usual exit would wait for the threads and processes that the program has left running.
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(0)
 
 
 def _discard(assignment: pb.Assignment, bucket: Bucket) -> None:

@@ -29,11 +29,16 @@ def published_parts(bucket: Bucket, job_id: str) -> list[pb.Part] | None:
     keys = [info.key for info in bucket.objects(f"jobs/{job_id}/") if info.key.endswith("/manifest.json")]
     if len(keys) != 1:
         return None
+    return parts_in(bucket, keys[0])
+
+
+def parts_in(bucket: Bucket, manifest_key: str) -> list[pb.Part]:
+    """Return the parts that a manifest names."""
     try:
-        objects = json.loads(b"".join(bucket.read(keys[0])))["objects"]
-        return [pb.Part(key=entry["key"], checksum=entry["sha256"]) for entry in objects]
+        objects = json.loads(b"".join(bucket.read(manifest_key)))["objects"]
+        return [pb.Part(key=entry["key"], end=entry["bytes"], checksum=entry["sha256"]) for entry in objects]
     except (ValueError, TypeError, KeyError):
-        raise StoreError(f"the object {keys[0]} is not a job's manifest; run the job again") from None
+        raise StoreError(f"the object {manifest_key} is not a job's manifest; run the job again") from None
 
 
 def read_records(bucket: Bucket, parts: Iterable[pb.Part]) -> Iterator[tuple[Any, Any]]:
@@ -58,6 +63,12 @@ def read_records(bucket: Bucket, parts: Iterable[pb.Part]) -> Iterator[tuple[Any
             yield from records
         if digest.hexdigest() != part.checksum:
             raise damaged
+
+
+def has_mixed_keys(bucket: Bucket, parts: Iterable[pb.Part]) -> bool:
+    """Return whether an output has both strings and other keys. A part is sorted, so its keys have one type."""
+    starts = [b"".join(bucket.read(part.key, 0, 2)) for part in parts if part.end]
+    return len({start == b'["' for start in starts}) > 1
 
 
 def _as_key(parsed: Any) -> Any:

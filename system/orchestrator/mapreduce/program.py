@@ -11,8 +11,10 @@ arguments replace its entries.
 
 from __future__ import annotations
 
+import ast
 import inspect
 import linecache
+import os
 import reprlib
 import sys
 import traceback
@@ -26,7 +28,10 @@ from crosswind.system.orchestrator.mapreduce.errors import JobError
 
 Key: TypeAlias = "str | int | tuple[Key, ...]"
 Pairs = Iterable[tuple[Key, Any]]
-Reducer = Callable[[Key, Iterable[Any]], Iterable[Any]]
+Reducer = Callable[[Key, Iterable[Any]], Any]
+
+# What the user's code may raise. `sys.exit` counts as an error like any other.
+USER_ERRORS = (Exception, SystemExit)
 
 BUILTIN_DIRECTORY = Path(__file__).with_name("builtin")
 _OUR_DIRECTORY = Path(__file__).parent
@@ -37,12 +42,26 @@ _short.maxstring = 200
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """A loaded program. Exactly one of `map` and `map_lines` is set. `combine` and `reduce` return iterables."""
+    """A loaded program. Exactly one of `map` and `map_lines` is set.
+
+    map_only_counts: whether the source shows that `map` gives only pairs with a constant, as in `yield word, 1`
+    map_only_yields: whether it shows that `map` is a generator function that returns no value
+    pid:             the process that has loaded the program
+    """
 
     map: Callable[[str, str], Pairs] | None
     map_lines: Callable[[str, list[str]], Pairs] | None
     combine: Reducer | None
     reduce: Reducer
+    map_only_counts: bool
+    map_only_yields: bool
+    pid: int
+
+    def error_in(self, function: str, error: BaseException) -> JobError:
+        """Return the error for an exception in one of the functions."""
+        if os.getpid() != self.pid:
+            raise error  # The program has forked, and this is the end of that process, not of the task.
+        return user_error(function, error)
 
 
 def builtin_names() -> list[str]:
@@ -60,13 +79,14 @@ def builtin_source(name: str) -> bytes:
 def load(source: bytes, file_name: str, arguments: Mapping[str, str]) -> Program:
     """Run a program's source, and return its functions. Raises JobError."""
     module = ModuleType("crosswind_job")
+    module.__file__ = file_name
     # Dataclasses look their module up by its name, and tracebacks look the source up by the file's name.
     sys.modules[module.__name__] = module
     source_lines = source.decode(errors="replace").splitlines(keepends=True)
     linecache.cache[file_name] = (len(source), None, source_lines, file_name)
     try:
         exec(compile(source, file_name, "exec", dont_inherit=True), vars(module))
-    except Exception as error:
+    except USER_ERRORS as error:
         raise user_error(file_name, error) from None
 
     names = vars(module)
@@ -76,25 +96,38 @@ def load(source: bytes, file_name: str, arguments: Mapping[str, str]) -> Program
     if "reduce" not in names:
         raise JobError(f"{file_name} must define reduce(key, values)")
     _set_arguments(names.get("ARGUMENTS", {}), arguments, file_name)
+    map_nodes = _nodes_of_generator(names.get("map"), source, file_name)
     return Program(
         map=names.get("map"),
         map_lines=names.get("map_lines"),
-        combine=_returning_many(names["combine"]) if "combine" in names else None,
-        reduce=_returning_many(names["reduce"]),
+        combine=names.get("combine"),
+        reduce=names["reduce"],
+        map_only_counts=bool(map_nodes) and not any(map(_yields_more_than_a_count, map_nodes)),
+        map_only_yields=bool(map_nodes) and not any(map(_returns_a_value, map_nodes)),
+        pid=os.getpid(),
     )
 
 
-def user_error(culprit: str, error: Exception, *, location: str = "", record: str = "") -> JobError:
+def user_error(culprit: str, error: BaseException) -> JobError:
     """Return the error for an exception in the user's function or file `culprit`. Our own frames are left out."""
     report = traceback.TracebackException.from_exception(error)
     user_frames = [frame for frame in report.stack if Path(frame.filename).parent != _OUR_DIRECTORY]
     report.stack = traceback.StackSummary.from_list(user_frames)
+    message = f"{culprit} raised {type(error).__name__}: {error}"
+    if isinstance(error, ImportError | FileNotFoundError):
+        message += "; only the program's one file is uploaded, so all else must be installed on the workers"
+    return JobError(message, traceback="".join(report.format()).rstrip())
+
+
+def lost_return(function: str, returned: object) -> JobError:
     return JobError(
-        f"{culprit} raised {type(error).__name__}: {error}",
-        location=location,
-        record=record,
-        traceback="".join(report.format()).rstrip(),
+        f"{function} has both yield and return, so what it returns would be lost; yield it instead: {shown(returned)}"
     )
+
+
+def type_name(value: object) -> str:
+    kind = type(value)
+    return f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
 
 
 def shown(value: object) -> str:
@@ -110,8 +143,24 @@ def _set_arguments(defaults: dict[str, str], arguments: Mapping[str, str], file_
     defaults.update(arguments)
 
 
-def _returning_many(function: Callable[[Key, Iterable[Any]], Any]) -> Reducer:
-    """Return a function that gives an iterable of values, whether `function` yields values or returns one."""
-    if inspect.isgeneratorfunction(function):
-        return function
-    return lambda key, values: (function(key, values),)
+def _nodes_of_generator(function: object, source: bytes, file_name: str) -> list[ast.AST]:
+    """Return the syntax of a generator function that the source defines at its top level, or else no nodes."""
+    if not inspect.isfunction(function) or not inspect.isgeneratorfunction(function):
+        return []
+    code = function.__code__
+    for definition in ast.parse(source).body:
+        is_there = (file_name, definition.lineno) == (code.co_filename, code.co_firstlineno)
+        if is_there and isinstance(definition, ast.FunctionDef):
+            return list(ast.walk(definition))
+    return []
+
+
+def _returns_a_value(node: ast.AST) -> bool:
+    return isinstance(node, ast.Return) and node.value is not None
+
+
+def _yields_more_than_a_count(node: ast.AST) -> bool:
+    match node:
+        case ast.Yield(value=ast.Tuple(elts=[key, ast.Constant()])):
+            return isinstance(key, ast.Starred)
+    return isinstance(node, ast.Yield | ast.YieldFrom)

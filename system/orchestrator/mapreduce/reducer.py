@@ -2,34 +2,40 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from itertools import chain, groupby
 from operator import itemgetter
 from typing import IO
 
-from crosswind.system.orchestrator.mapreduce.errors import JobError
-from crosswind.system.orchestrator.mapreduce.program import Program, shown, user_error
-from crosswind.system.orchestrator.mapreduce.runs import Record
-from crosswind.system.orchestrator.worker.storage.errors import StoreError
+from crosswind.system.orchestrator.mapreduce.encoding import Record
+from crosswind.system.orchestrator.mapreduce.errors import Warn
+from crosswind.system.orchestrator.mapreduce.json_lines import output_line
+from crosswind.system.orchestrator.mapreduce.program import Program
+from crosswind.system.orchestrator.mapreduce.values import Caller
 
-_encode = json.JSONEncoder(separators=(",", ":")).encode
 
+def reduce_records(program: Program, records: Iterator[Record], output: IO[bytes], warn: Warn) -> int:
+    """Write a line of JSON, `[key, value]`, for each result of `reduce`. Return their number. Raises JobError."""
+    # The records are merged while `reduce` reads its values, so it could catch an error of the merge. Such an error
+    # therefore only ends the records, and is raised afterwards.
+    merge_error: Exception | None = None
 
-def reduce_records(program: Program, records: Iterator[Record], output: IO[bytes]) -> int:
-    """Write a line of JSON, `[key, value]`, for each result of `reduce`. Return their number. Raises JobError.
-
-    `reduce` gets an iterator, so the values of one key need not fit into memory.
-    """
-    count = 0
-    for key, records_of_key in groupby(records, key=itemgetter(0)):
-        values = chain.from_iterable(map(itemgetter(1), records_of_key))
+    def records_until_error() -> Iterator[Record]:
+        nonlocal merge_error
         try:
-            for result in program.reduce(key, values):
-                output.write(f"{_encode((key, result))}\n".encode())
-                count += 1
-        except (JobError, StoreError):  # The merge raises these while `reduce` reads its values.
-            raise
+            yield from records
         except Exception as error:
-            raise user_error("reduce", error, record=shown(key)) from None
+            merge_error = error
+
+    reduce = Caller(program, "reduce", warn)
+    count = 0
+    try:
+        for key, records_of_key in groupby(records_until_error(), key=itemgetter(0)):
+            values = chain.from_iterable(map(itemgetter(1), records_of_key))
+            for result in reduce.results(key, values):
+                output.write(output_line(key, result))
+                count += 1
+    finally:
+        if merge_error is not None:
+            raise merge_error
     return count

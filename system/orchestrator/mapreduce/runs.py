@@ -3,10 +3,9 @@
 A record is a key with some of its values. A run is a sequence of records, sorted by key:
 
     run    = the length of its blocks (8 bytes), block, block, …
-    block  = length (4 bytes), CRC-32 (4 bytes), a marshalled list of marshalled records
+    block  = length (4 bytes), CRC-32 (4 bytes), a marshalled list of records as encoding.py writes them
 
-Runs can be joined by putting their bytes one after the other. They use `marshal` because it changes no value, as JSON
-would, and calls no code while it loads, as `pickle` would.
+Runs can be joined by putting their bytes one after the other.
 """
 
 from __future__ import annotations
@@ -19,13 +18,11 @@ import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from operator import itemgetter
-from typing import IO, Any
+from typing import IO
 
+from crosswind.system.orchestrator.mapreduce.encoding import Record, decode_all, encode, encode_all
 from crosswind.system.orchestrator.mapreduce.errors import JobError
-from crosswind.system.orchestrator.mapreduce.program import Key, shown
 from crosswind.system.orchestrator.worker.storage.errors import StoreError
-
-Record = tuple[Key, list[Any]]
 
 # A merge holds one block of each run in memory, so these two bound its memory. Larger values mean fewer reads
 # and fewer passes.
@@ -51,8 +48,11 @@ class RunFile:
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
 
-    def append(self, records: Iterable[Record]) -> Span:
+    def append(self, records: list[Record]) -> Span:
         """Write sorted records as one run. Raises JobError if a value cannot be stored."""
+        return self._append_encoded(_encoded(records))
+
+    def _append_encoded(self, records: Iterable[bytes]) -> Span:
         start = self._file.seek(0, os.SEEK_END)
         self._file.write(_RUN_HEADER.pack(0))
         for block in _blocks(records):
@@ -84,7 +84,8 @@ class RunFile:
         """Return the records of all runs, sorted by key. The records of one key keep the order of their runs."""
         while len(runs) > MAX_MERGED_RUNS:
             starts = range(0, len(runs), MAX_MERGED_RUNS)
-            runs = [self.append(self._merge(runs[start : start + MAX_MERGED_RUNS])) for start in starts]
+            merges = [self._merge(runs[start : start + MAX_MERGED_RUNS]) for start in starts]
+            runs = [self._append_encoded(map(encode, records)) for records in merges]
         return self._merge(runs)
 
     def _merge(self, runs: list[Span]) -> Iterator[Record]:
@@ -104,7 +105,7 @@ class RunFile:
             if not block or zlib.crc32(block) != checksum:
                 raise StoreError(_DAMAGED)
             position += length
-            yield from map(marshal.loads, marshal.loads(block))
+            yield from decode_all(marshal.loads(block))
 
     def _read(self, position: int, length: int) -> bytes:
         data = os.pread(self._file.fileno(), length, position)
@@ -117,10 +118,10 @@ def unsortable_keys(error: TypeError) -> JobError:
     return JobError(f"the keys cannot be sorted: {error}; give all keys of a job the same type")
 
 
-def _blocks(records: Iterable[Record]) -> Iterator[bytes]:
+def _blocks(records: Iterable[bytes]) -> Iterator[bytes]:
     block: list[bytes] = []
     size_bytes = 0
-    for encoded in _encoded(records):
+    for encoded in records:
         block.append(encoded)
         size_bytes += len(encoded)
         if size_bytes >= BLOCK_BYTES:
@@ -131,17 +132,9 @@ def _blocks(records: Iterable[Record]) -> Iterator[bytes]:
         yield marshal.dumps(block)
 
 
-def _encoded(records: Iterable[Record]) -> Iterator[bytes]:
+def _encoded(records: list[Record]) -> Iterator[bytes]:
     """Yield the bytes of each record. A record that is larger than a block is split into several with the same key."""
-    for record in records:
-        key, values = record
-        try:
-            encoded = marshal.dumps(record)
-        except ValueError:
-            raise JobError(
-                f"a value of the key {shown(key)} cannot be stored: {shown(values)}; values may consist of"
-                " None, bool, int, float, str, bytes, tuple, list, set and dict, but not of their subclasses"
-            ) from None
+    for (key, values), encoded in zip(records, encode_all(records), strict=True):
         if len(encoded) <= BLOCK_BYTES or len(values) == 1:
             yield encoded
         else:
@@ -149,4 +142,4 @@ def _encoded(records: Iterable[Record]) -> Iterator[bytes]:
             values_per_block = len(values) * BLOCK_BYTES // len(encoded)
             values_per_piece = max(values_per_block // 2, 1)
             starts = range(0, len(values), values_per_piece)
-            yield from _encoded((key, values[start : start + values_per_piece]) for start in starts)
+            yield from _encoded([(key, values[start : start + values_per_piece]) for start in starts])

@@ -7,6 +7,7 @@ import contextlib
 import json
 import signal
 import sys
+from collections.abc import Callable
 from typing import Any, ClassVar, Literal
 
 from google.protobuf.json_format import MessageToDict, ParseDict
@@ -15,10 +16,16 @@ from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 
 MAX_REPLY_BYTES = 64 * 1024 * 1024
 CLOSE_TIMEOUT_S = 10.0
+# A kill from outside may be bad luck. From this attempt of a task on, it counts as the program's own error, so that a
+# task that always runs out of memory soon fails its job.
+FIRST_BLAMED_ATTEMPT = 4
 
 
 class Children:
-    """Runs one child at a time. The launcher is started when it is needed."""
+    """Runs one child at a time. The launcher is started when it is needed.
+
+    after_launcher: is called whenever a launcher has ended
+    """
 
     launcher_command: ClassVar[tuple[str, ...]] = (
         sys.executable,
@@ -26,7 +33,8 @@ class Children:
         "crosswind.system.orchestrator.mapreduce.launcher",
     )
 
-    def __init__(self, store_endpoint: str) -> None:
+    def __init__(self, store_endpoint: str, after_launcher: Callable[[], None] = lambda: None) -> None:
+        self._after_launcher = after_launcher
         self._store_endpoint = store_endpoint
         self._launcher: asyncio.subprocess.Process | None = None
         self._has_child = False
@@ -40,7 +48,7 @@ class Children:
             case {"failure": fields}:
                 return ParseDict(fields, pb.Failure())
             case {"exit": code}:
-                return _ended_early(code)
+                return _ended_early(code, assignment.attempt.number)
         return pb.Failure(message="the worker's launcher of tasks has ended; see the worker's stderr")
 
     async def discard(self, assignment: pb.Assignment) -> None:
@@ -70,6 +78,7 @@ class Children:
             # the job's program has forked may hold that pipe open.
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(launcher.wait(), CLOSE_TIMEOUT_S)
+            self._after_launcher()
 
     async def _start_child(self, verb: Literal["run", "discard"], assignment: pb.Assignment) -> None:
         await self.kill()
@@ -98,7 +107,7 @@ class Children:
         return {}
 
 
-def _ended_early(code: int) -> pb.Failure:
+def _ended_early(code: int, attempt_number: int) -> pb.Failure:
     """Return the failure of a child that ended without a report."""
     if code >= 0:
         message = f"the task's process exited with code {code} before it was done; see the worker's stderr"
@@ -108,4 +117,5 @@ def _ended_early(code: int) -> pb.Failure:
         message += "; the worker may have run out of memory"
     # SIGKILL and SIGTERM are sent from outside. Any other signal, such as SIGSEGV, counts as the program's own error.
     is_from_outside = -code in (signal.SIGKILL, signal.SIGTERM)
-    return pb.Failure(message=message, is_user_error=not is_from_outside)
+    is_user_error = not is_from_outside or attempt_number >= FIRST_BLAMED_ATTEMPT
+    return pb.Failure(message=message, is_user_error=is_user_error)

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from crosswind.system.orchestrator.jobs import records
 from crosswind.system.orchestrator.jobs.client import Refused, Rejected, Unresolved, WorkClient
+from crosswind.system.orchestrator.mapreduce import processes
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 from crosswind.system.orchestrator.worker.children import Children
 from crosswind.system.orchestrator.worker.config import Config
@@ -17,7 +18,7 @@ log = logging.getLogger(__name__)
 
 # The pause after a request that no leader has answered.
 RETRY_S = 0.5
-# The time that a child has to exit after its report. Threads that a program has left running could keep it alive.
+# The time that a child has to exit after its report.
 EXIT_TIMEOUT_S = 10.0
 # Nobody will read the objects of an attempt in one of these states.
 LOST_STATES = (pb.ATTEMPT_FAILED, pb.ATTEMPT_EXPIRED, pb.ATTEMPT_CANCELLED)
@@ -32,7 +33,9 @@ async def executing(config: Config) -> AsyncIterator[None]:
     book = config.orchestrator
     addresses = book.by_id or {address: address for address in book.addresses}
     leader = WorkClient(addresses, cluster_id=config.cluster_id, tls=config.tls)
-    children = Children(config.store_endpoint)
+    # A launcher that is killed leaves the processes of its task to the worker, which has no other children.
+    processes.adopt_orphans()
+    children = Children(config.store_endpoint, after_launcher=processes.end_children)
     executor = Executor(config.worker_id, leader, children, accepts_code=config.tls is not None)
     task = asyncio.create_task(executor.run())
     try:

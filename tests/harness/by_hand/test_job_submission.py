@@ -7,7 +7,6 @@ import pytest
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.by_hand.jobs.submission import Submission
 from crosswind.system.orchestrator.jobs import limits
-from crosswind.system.orchestrator.mapreduce import uploads
 from tests.mapreduce.support import MemoryBucket
 
 
@@ -21,9 +20,7 @@ def bucket(tmp_path, monkeypatch):
     (tmp_path / "nothing").mkdir()
     (tmp_path / "broken.py").write_text("\ndef map(:\n")
     os.mkfifo(tmp_path / "pipe")
-    bucket = MemoryBucket({"logs/1": b"x\n", "logs/2": b"y\n", "logs-old/1": b"z\n"})
-    bucket.name = "data"
-    return bucket
+    return MemoryBucket({"logs/1": b"x\n", "logs/2": b"y\n", "logs-old/1": b"z\n"})
 
 
 def spec_of(bucket, program, *inputs, reducers=None, split_bytes=None):
@@ -44,7 +41,7 @@ def spec_of(bucket, program, *inputs, reducers=None, split_bytes=None):
 )
 def test_each_input_is_read_once(bucket, inputs, names):
     spec = spec_of(bucket, "wordcount", *inputs)
-    assert [uploads.input_name(spec.id, split.key) for split in spec.splits] == names
+    assert [split.file.name or split.key for split in spec.splits] == names
 
 
 def test_splits_cover_a_file_without_gaps(bucket):
@@ -62,7 +59,6 @@ def test_splits_cover_a_file_without_gaps(bucket):
         (["wordcount", ""], "there is no input"),
         (["wordcount", "nothing"], "has no files"),
         (["wordcount", "pipe"], "not a regular file"),
-        (["wordcount", "books", "other/books"], "both be called books/a.txt"),
         (["wordcount", "s3://else/logs"], "outside the cluster's bucket"),
         (["wordcount", "s3://data/log"], "no object at"),
         (["wordcount", "books", "other"], "3 splits; expected at most 2"),

@@ -15,6 +15,7 @@ from crosswind import ClusterClient, ClusterError
 from crosswind._polling import until
 from crosswind.harness.by_hand import in_processes
 from crosswind.harness.cli import main
+from tests.object_stores import only_store
 
 pytestmark = pytest.mark.long
 
@@ -188,3 +189,61 @@ def test_a_job_outlives_a_restart_of_everything(tmp_path, books):
                 assert any(attempt.state != "finished" for attempt in job.attempts)
 
     asyncio.run(scenario())
+
+
+SLEEPS = """
+import pathlib, subprocess
+def map(file, line):
+    sleep = subprocess.Popen(["sleep", "200"], start_new_session=True)
+    pathlib.Path(line, str(sleep.pid)).touch()
+    sleep.wait()
+def reduce(key, values):
+    pass
+"""
+
+
+@pytest.mark.parametrize("store", ["minio", "weed"])
+def test_what_the_commands_say_as_one_part_after_another_dies(tmp_path, capsys, store):
+    (tmp_path / "sleeps.py").write_text(SLEEPS)
+    (tmp_path / "rows.csv").write_text("id\n日本\u3000語\n", encoding="utf-8")
+
+    def command(*arguments):
+        code = main(["cluster", *map(str, arguments), f"--cluster={tmp_path / 'cluster'}"])
+        return code, "".join(capsys.readouterr())
+
+    async def kill_ancestor_of_a_command(client, generation):
+        folder = tmp_path / f"pids-{generation}"
+        folder.mkdir()
+        (tmp_path / "line").write_text(str(folder))
+        job = client.jobs.submit(tmp_path / "sleeps.py", tmp_path / "line")
+        pid_file, *_ = await until(lambda: list(folder.iterdir()), TIMEOUT_S, 0.05, what="the command")
+        sleep = psutil.Process(int(pid_file.name))
+        sleep.parents()[generation].kill()
+        assert await until(lambda: not sleep.is_running(), 30, 0.05, what="its end")
+        client.jobs.cancel(job.id)
+
+    async def scenario():
+        async with running(tmp_path) as cluster:
+            with ClusterClient(tmp_path / "cluster", timeout_s=60) as client:
+                client.wait_for_leader()
+                _, printed = command("submit", "records", tmp_path / "rows.csv", "--skip-header")
+                assert "input: 1 file, 1 line read\nskipped the first line of each file" in printed
+                job_id = printed.split()[0]
+                assert command("output", job_id) == (0, "日本\u3000語\t1\n")
+                assert "minio is online" in command("status")[1]
+                for generation in range(3):  # These are the task, its launcher and its worker.
+                    await kill_ancestor_of_a_command(client, generation)
+
+            await cluster.kill(["minio"], lose_unsynced=False)
+            for arguments in (["status"], ["submit", "records", tmp_path / "rows.csv"], ["output", job_id]):
+                code, printed = command(*arguments)
+                assert code == 1
+                assert "the object store is down" in printed
+
+            await cluster.kill(cluster.nodes, lose_unsynced=False)
+            code, printed = command("job", job_id, "--wait", "--timeout=1s")
+            assert code == 2
+            assert "is unknown" in printed
+
+    with only_store(store):
+        asyncio.run(scenario())

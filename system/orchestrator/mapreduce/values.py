@@ -1,0 +1,94 @@
+"""One call of `reduce` or `combine`: the values that it gets, and the results that it gives."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from typing import Any, Literal, NoReturn
+
+from crosswind.system.orchestrator.mapreduce.encoding import SCALAR_TYPES, copied
+from crosswind.system.orchestrator.mapreduce.errors import JobError, Warn
+from crosswind.system.orchestrator.mapreduce.program import USER_ERRORS, Key, Program, lost_return, shown
+
+_REMEDY = (
+    "begin with `values = list(values)` to read them twice, or `values = iter(values)` to read them in pieces"
+)
+
+
+class Values:
+    """The values of a key. They need not fit into memory, so they can be read only once.
+
+    A plain iterator would hide a second pass. This one counts the passes, and costs a loop nothing for each value.
+    """
+
+    __slots__ = ("_iterator", "has_empty_pass", "passes")
+
+    def __init__(self, iterator: Iterator[Any]) -> None:
+        self._iterator = iterator
+        self.passes = 0
+        self.has_empty_pass = False
+
+    def __next__(self) -> Any:
+        return next(self._iterator)
+
+    def __iter__(self) -> Iterator[Any]:
+        self.passes += 1
+        if self.passes == 1:
+            return self._iterator
+        return chain(self._first_of_a_later_pass(), self._iterator)
+
+    def _first_of_a_later_pass(self) -> Iterator[Any]:
+        try:
+            yield next(self._iterator)
+        except StopIteration:
+            # The user's code could catch an exception, so the error is raised only after its call.
+            self.has_empty_pass = True
+
+
+class Caller:
+    """Calls `reduce` or `combine` of a program. Each method raises JobError."""
+
+    def __init__(self, program: Program, name: Literal["reduce", "combine"], warn: Warn) -> None:
+        function = program.reduce if name == "reduce" else program.combine
+        assert function is not None
+        self._function = function
+        self._program = program
+        self._name = name
+        self._warn = warn
+
+    def results(self, key: Key, iterator: Iterator[Any]) -> Iterable[Any]:
+        """Return the one value or the many values that the function gives for a key."""
+        values = Values(iterator)
+        try:
+            result = self._function(key, values)
+        except USER_ERRORS as error:
+            self._fail(key, values, self._program.error_in(self._name, error))
+        if values.passes > 1:
+            self._check_passes(key, values)
+
+        if type(result) in SCALAR_TYPES:
+            return (result,)
+        results = self._yielded(key, values, result) if isinstance(result, Iterator) else (result,)
+        # The results of `combine` are kept, while the program may go on changing them.
+        return map(copied, results) if self._name == "combine" else results
+
+    def _yielded(self, key: Key, values: Values, results: Any) -> Iterator[Any]:
+        try:
+            returned = yield from results
+        except USER_ERRORS as error:
+            self._fail(key, values, self._program.error_in(self._name, error))
+        if returned is not None:
+            self._fail(key, values, lost_return(self._name, returned))
+        self._check_passes(key, values)
+
+    def _fail(self, key: Key, values: Values, failure: JobError) -> NoReturn:
+        self._check_passes(key, values)  # An empty pass is the likely cause, as of a division by zero.
+        failure.record = shown(key)
+        raise failure from None
+
+    def _check_passes(self, key: Key, values: Values) -> None:
+        problem = f"{self._name} made a second pass over values"
+        if values.has_empty_pass:
+            raise JobError(f"{problem}, which can be read only once; {_REMEDY}", record=shown(key))
+        if values.passes > 1:
+            self._warn(f"{problem}, which went on where the first had stopped; {_REMEDY}")
