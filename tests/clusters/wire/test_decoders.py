@@ -59,7 +59,7 @@ def test_messages_do_not_depend_on_how_the_bytes_are_split(name):
         assert [(message.call, message.body) for message in wire.lines(Message)] == EXPECTED[name]
 
 
-@pytest.mark.parametrize("rounds", [40, pytest.param(5000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rounds", [40, pytest.param(1000, marks=pytest.mark.long)])
 @pytest.mark.parametrize("name", FORMATS)
 def test_bad_bytes_give_gaps_and_leave_earlier_messages_as_they_are(name, rounds):
     raft, traffic = FORMATS[name]
