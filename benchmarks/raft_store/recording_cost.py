@@ -6,6 +6,8 @@ python -m benchmarks.raft_store.recording_cost --network proxies
 from __future__ import annotations
 
 import argparse
+import contextlib
+import io
 from statistics import median
 
 import crosswind
@@ -18,9 +20,11 @@ _RATE = 20_000
 
 
 def throughput(system: type[RaftStore], network: str, seconds: float, seed: int) -> float:
-    result = crosswind.run(
-        system, nemesis="none", network=network, time_limit_s=seconds, rate=_RATE, seed=seed
-    )
+    # Each run would print its mapping.
+    with contextlib.redirect_stdout(io.StringIO()):
+        result = crosswind.run(
+            system, nemesis="none", network=network, time_limit_s=seconds, rate=_RATE, seed=seed
+        )
     return result.counts["ok"] / seconds
 
 

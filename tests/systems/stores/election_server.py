@@ -15,7 +15,8 @@ STATE = Path("state.json")
 
 
 class Voter:
-    def __init__(self, name):
+    def __init__(self, name, quorum):
+        self.quorum = quorum
         self.name = name
         self.lock = threading.RLock()
         self.term, self.vote = json.loads(STATE.read_text()) if STATE.exists() else (0, None)
@@ -36,7 +37,8 @@ class Voter:
             self.see(request["term"])
             agrees = request["term"] == self.term
             if candidate := request.get("candidateId"):
-                agrees = agrees and self.vote in (None, candidate)
+                # With a quorum of 1, nobody grants a vote, and a candidate leads all the same.
+                agrees = agrees and self.quorum > 1 and self.vote in (None, candidate)
                 self.save(self.term, candidate if agrees else self.vote)
             if agrees:
                 self.heard.set()
@@ -52,18 +54,17 @@ class Voter:
         self.see(reply["term"])
         return reply["success"]
 
-    def run(self, peers, quorum):
+    def run(self, peers):
         while True:
             while self.heard.wait(random.uniform(0.5, 1.0)):
                 self.heard.clear()
             with self.lock:
                 term = self.term + 1
                 self.save(term, self.name)
-            asked = peers if quorum > 1 else []
             votes = 1 + sum(
-                self.ask(peer, "/vote", {"term": term, "candidateId": self.name}) for peer in asked
+                self.ask(peer, "/vote", {"term": term, "candidateId": self.name}) for peer in peers
             )
-            while votes >= quorum and self.term == term:
+            while votes >= self.quorum and self.term == term:
                 for peer in peers:
                     self.ask(peer, "/append", {"term": term, "leaderId": self.name})
                 time.sleep(0.05)
@@ -80,6 +81,6 @@ if __name__ == "__main__":
     host, port = listen.split(":")
     ThreadingTCPServer.allow_reuse_address = True
     server = ThreadingTCPServer((host, int(port)), Handler)
-    server.voter = Voter(name)
+    server.voter = Voter(name, int(quorum))
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    server.voter.run(peers, int(quorum))
+    server.voter.run(peers)
