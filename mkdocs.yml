@@ -58,6 +58,7 @@ nav:
       - docs/start/alternatives.md
   - The orchestrator:
       - docs/orchestrator/orchestrator.md
+      - docs/orchestrator/default-tests.md
       - docs/orchestrator/cluster.md
       - docs/orchestrator/cluster-jobs.md
       - docs/orchestrator/writing-jobs.md
