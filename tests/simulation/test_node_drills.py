@@ -9,7 +9,16 @@ import pytest
 from crosswind.clusters.orchestrator.simulation.drills.run import NODE_DRILLS, drill_violations
 from crosswind.harness.search.probe import probe
 from crosswind.harness.search.sweep import Campaign
-from crosswind.system.orchestrator.control_plane import events, http, requests, silence, transport, wal
+from crosswind.system.orchestrator.control_plane import (
+    events,
+    http,
+    job_requests,
+    requests,
+    silence,
+    snapshot_file,
+    transport,
+    wal,
+)
 
 
 def test_the_correct_code_passes():
@@ -25,6 +34,8 @@ def test_the_correct_code_passes():
         ("node-files", wal.Wal, "_build_on", "if replayed.torn", "if not replayed.torn"),
         ("node-routes", http.HttpServer, "_redirect", "_peers.get(leader or", "_peers.get(leader and"),
         ("node-routes", silence.ReplicatedRegistry, "report", "offset_s) * 1000", "offset_s) * 1001"),
+        ("node-files", snapshot_file, "_header", '"version": 1', '"version": 2'),
+        ("node-routes", job_requests.JobRequests, "_redirect_worker", "leader_id ==", "leader_id !="),
         ("node-transfers", transport._Link, "_stream_snapshot", "finally:", "else:"),
         ("node-keys", requests, "_reading", "- len(page)", "- len(page) - 1"),
         ("node-keys", requests, "_command", 'request.HasField("expected")', "request.expected"),

@@ -27,6 +27,19 @@ TASKS: dict[str, Callable[[Wal], None]] = {
     "replaces its log": lambda wal: wal.write([Rewrite(0, 0, HardState(1, None), ())], 1),
     "saves a snapshot": lambda wal: wal.save(1, 1, lambda: b"state"),
 }
+# Files as release 0.6.0 wrote them. A run reads only what the same code has written, so it misses a changed format.
+RELEASED_FILES = {
+    "snapshot.jsonl": (
+        b'{"format":"crosswind-snapshot","version":1,"cluster":"drill","node":"node","index":1,"term":1,'
+        b'"digest":"6640127e76bb1e26","crc32":"5af64b3e"}\n["ticks",0]'
+    ),
+    "wal.jsonl": (
+        b'{"format":"crosswind-wal","version":1,"cluster":"drill","node":"node"}\n'
+        b'{"frame":1,"count":1,"crc32":"44bea7df","records":[{"base_index":1,"base_term":1,"entries":'
+        b'[{"command":"\\u00e9","index":2,"kind":"command","term":2,"type":"append"}],'
+        b'"term":2,"type":"rewrite","voted_for":"peer"}]}\n'
+    ),
+}
 
 
 def drill(rng: Random) -> None:
@@ -37,6 +50,7 @@ def drill(rng: Random) -> None:
                 if not _fail_one_call(Path(scratch, f"{task} {number}"), task, number):
                     break
         _tear_writes(Path(scratch, "torn"), rng)
+        _open_released_files(Path(scratch, "released"))
         _fill_event_log(Path(scratch))
 
 
@@ -99,6 +113,15 @@ def _tear_writes(directory: Path, rng: Random) -> None:
             wal.write([HardState(term + 2, None)], 2)
             wal.write_queued()
         log.write_bytes(synced + tear(log.read_bytes()[len(synced) :]))
+
+
+def _open_released_files(directory: Path) -> None:
+    directory.mkdir()
+    for name, content in RELEASED_FILES.items():
+        (directory / name).write_bytes(content)
+    with contextlib.closing(Wal(directory, cluster="drill", node="node")) as wal:
+        expect_equal("the vote in a log of an earlier release", wal.recovered.state, HardState(2, "peer"))
+        expect_equal("a command in a log of an earlier release", wal.recovered.log[2].command.decode(), "é")
 
 
 def _fill_event_log(directory: Path) -> None:

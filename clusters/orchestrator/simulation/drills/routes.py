@@ -20,10 +20,11 @@ from crosswind.clusters.orchestrator.simulation.drills.leader import (
     ScriptedLeader,
 )
 from crosswind.system.orchestrator.control_plane.config import config_from_env
+from crosswind.system.orchestrator.control_plane.job_requests import JobRequests
 from crosswind.system.orchestrator.control_plane.replica import Query, ReadOutcome
-from crosswind.system.orchestrator.control_plane.requests import Requests
 from crosswind.system.orchestrator.control_plane.silence import ReplicatedRegistry
-from crosswind.system.orchestrator.pb import orchestrator_pb2, worker_pb2
+from crosswind.system.orchestrator.pb import jobs_pb2, orchestrator_pb2, worker_pb2
+from crosswind.system.orchestrator.raft.messages import RequestVote
 
 PEER_ADDRESS = "peer:50051"
 URLS = {NODE: "http://localhost:1", PEER: "http://localhost:2"}
@@ -58,10 +59,15 @@ def drill(rng: Random) -> None:
     node.expect("/health", 200, {"role": "follower", "term": 2, "leader": PEER})
     redirect = {"leader": PEER, "address": PEER_ADDRESS, "url": f"{URLS[PEER]}/cluster-state"}
     node.expect("/cluster-state", 421, redirect)
-    ((_, hint),) = node.requests.redirect(PEER).metadata
-    expect_equal(
-        "the address in a redirect", orchestrator_pb2.NotLeader.FromString(hint).leader_address, PEER_ADDRESS
-    )
+    for request in (worker_pb2.HeartbeatRequest, jobs_pb2.TakeTaskRequest):
+        ((_, hint),) = node.requests.begin(request(cluster_id=CLUSTER, worker_id="w")).metadata
+        address = orchestrator_pb2.NotLeader.FromString(hint).leader_address
+        expect_equal(f"the leader that a follower names for a {request.__name__}", address, PEER_ADDRESS)
+
+    # A node that is no member must change nothing.
+    leader.replica.on_message(0, "outsider", RequestVote(9, "outsider", 99, 9))
+    leader.advance(0)
+    node.expect("/health", 200, {"term": 2})
 
     # A new leader knows the time of a heartbeat only from the replicated state.
     leader.restore()
@@ -101,7 +107,7 @@ class _Node:
             lambda: self.leader.now_s,
             lambda: self.leader.wall_ms / 1000,
         )
-        self.requests = Requests(CLUSTER, NODE, 1, config.peers, self.replica, self.registry)
+        self.requests = JobRequests(CLUSTER, NODE, 1, config.peers, self.replica, self.registry, config.jobs)
         self.metrics = Metrics()
         self.metrics.watch(self.replica)
         driver: Any = self
