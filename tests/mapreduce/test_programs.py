@@ -113,6 +113,12 @@ def test_reduce_cannot_catch_an_error_of_the_merge(run):
     assert "the keys cannot be sorted" in job.failure
 
 
+def test_a_loop_over_pieces_of_the_values_still_works(run):
+    job, records = run(ONE_AND_TWO, "while part := list(itertools.islice(values, 5)): yield part")
+    assert records == [("k", [1, 2])]
+    assert "second pass" in job.warnings[0]
+
+
 def test_a_second_pass_that_goes_on_gives_a_warning(run):
     job, records = run(ONE_AND_TWO, "return [1 in values, sum(values)]")
     assert records == [("k", [True, 2])]

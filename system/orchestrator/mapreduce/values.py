@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Any, Literal, NoReturn
@@ -34,6 +35,10 @@ class Values:
     def __iter__(self) -> Iterator[Any]:
         self.passes += 1
         if self.passes == 1:
+            return self._iterator
+        # A loop over islice(values, n) is a correct program, and ends with an empty pass. Nothing that it does to the
+        # values tells it from a second reading, so a function that uses islice gets the warning, and not the error.
+        if "islice" in sys._getframe(1).f_code.co_names:
             return self._iterator
         return chain(self._first_of_a_later_pass(), self._iterator)
 
