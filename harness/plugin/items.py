@@ -76,7 +76,8 @@ class Item(pytest.Item):
 
         pytest's short summary shows only the start of this message, on one narrow line per test.
         """
-        self.user_properties.append((REASON, str(excinfo.value).partition("\n")[0]))
+        reason = hide(repr(self._error)) if self._error else str(excinfo.value)
+        self.user_properties.append((REASON, reason.partition("\n")[0]))
         representation: Any = super().repr_failure(excinfo, style)
         short_summary = getattr(representation, "reprcrash", None)
         if isinstance(excinfo.value, pytest.fail.Exception) and short_summary is not None:
