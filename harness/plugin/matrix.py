@@ -48,7 +48,7 @@ RUNS = (
     DefaultRun("jobs", ("kill", "kill:worker"), 12, 40),
     DefaultRun("register", ("churn",), 16, 600),
     DefaultRun("register", ("pause", "bit-rot"), 16, 600),
-    DefaultRun("append", ("stop",), 8, 5),
+    DefaultRun("register", ("stop",), 8, 5),
 )
 # On local processes, delays have found nothing that the other runs miss. In containers they also test the gateway.
 RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))

@@ -19,6 +19,7 @@ from crosswind.clusters.orchestrator.simulation.node import TIMER_STEP, SimNode,
 from crosswind.clusters.orchestrator.simulation.wal_disk import WalDisk
 from crosswind.clusters.orchestrator.simulation.wire import as_received
 from crosswind.system.orchestrator.control_plane.driver import Driver
+from crosswind.system.orchestrator.control_plane.election_clock import ElectionClock
 from crosswind.system.orchestrator.control_plane.replica import Replica
 from crosswind.system.orchestrator.control_plane.service import Service
 from crosswind.system.orchestrator.raft.messages import Message
@@ -33,8 +34,12 @@ class ShellNode(SimNode):
         self._process: ProcessLoop | None = None
 
     def _host(self, replica: Replica) -> None:
+        from crosswind.system.orchestrator.control_plane.metrics import Metrics  # It imports Prometheus.
+
         self._process = ProcessLoop(self.loop, self)
-        self._driver = Driver(self._die, _ignore_metric, _ignore_metric, now_ns=self.local_ns)
+        metrics = Metrics()
+        elections = ElectionClock(metrics.observe_election)
+        self._driver = Driver(self._die, metrics.observe_commit, elections.look, now_ns=self.local_ns)
         self._driver.attach(replica)
         self._service = Service(self._make_handler(replica), self._driver)
         self._process.call(self._driver.start)
@@ -229,7 +234,3 @@ class CallContext:
         self, code: grpc.StatusCode, details: str = "", trailing_metadata: Sequence[tuple[str, bytes]] = ()
     ) -> NoReturn:
         raise call_error(code, details, trailing_metadata)
-
-
-def _ignore_metric(*_: object) -> None:
-    """Ignore a metric."""
