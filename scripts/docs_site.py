@@ -37,7 +37,7 @@ TASKS = {
     "Explore an application": "explore Rules Exploration ExplorationFailed IncompleteExploration Command new_key",
     "Write a scripted test": "start App eventually NoEffect NotInTime Crashed Disk",
     "Start servers and programs": "Program Postgres MySQL Redis MongoDB RabbitMQ Kafka Minio Stub External Parser",
-    "Test a database or a queue": "run Result System SqlClient ProgramClient Node Start Fail Compacted Fault",
+    "Test a database or a queue": "run Result System SqlClient ProgramClient Raft Node Start Fail Compacted Fault",
     "Judge a history": "judge read_history Recording History Verdict Validity Anomaly",
     "Use the orchestrator": "ClusterClient ClusterUnavailable",
     "Errors": "PlanError ClusterError RehearsalError HistoryError RecordError",
