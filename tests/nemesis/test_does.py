@@ -18,6 +18,7 @@ MAY_LIST = {
     "checkers/released_faults.py": "the one table, for runs of earlier releases",
     "checkers/formats/": "the names in Jepsen's histories",
     "harness/defaults.py": "the faults of a run that names none",
+    "harness/plugin/matrix.py": "the same, for the orchestrator",
     "harness/cli/fault": "the subcommands of `crosswind fault`, which uses no nemesis",
     "harness/by_hand/faults.py": "the subcommands of `crosswind cluster`, which call the cluster themselves",
     "harness/explore/": "the faults of an exploration, which are no nemeses",
