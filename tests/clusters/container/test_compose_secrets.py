@@ -54,7 +54,7 @@ def test_a_run_gives_compose_the_variable_but_stores_it_nowhere(system, tmp_path
     monkeypatch.setattr(compose_command, "run", run)
     monkeypatch.setattr(compose, "image", lambda engine: "side")
     cluster = compose.ComposeCluster(system, 1, system.nodes, data_dir=tmp_path)
-    project = SimpleNamespace(engine=None, slot=SimpleNamespace(project="copy"))
+    project = SimpleNamespace(engine=None, sniffer=None, slot=SimpleNamespace(project="copy"))
     with pytest.raises(Started) as started:
         asyncio.run(cluster._create(project))
 

@@ -45,7 +45,7 @@ def test_one_run_and_no_other_test(tmp_path, files):
 def test_without_flags_it_runs_the_default_matrix(tmp_path):
     code, said = run(tmp_path, PROJECT, "--", "--collect-only", "-q")
     assert code == 0, said
-    assert "crosswind::register-pause-local" in said, said
+    assert "crosswind::register-stop-local" in said, said
     assert "test_theirs" not in said, said
 
 
