@@ -136,7 +136,8 @@ def test_a_node_that_was_away_catches_up_by_a_snapshot(tmp_path: Path) -> None:
         asyncio.run(append())
         nodes.start(away)
         asyncio.run(wait_for_async(is_level, f"{away} to catch up"))
-        lines = (nodes.data(away) / "events-0002.jsonl").read_text().splitlines()
+        # Two nodes elect a leader, so the third may have been killed before it opened its first file.
+        lines = max(nodes.data(away).glob("events-*.jsonl")).read_text().splitlines()
         events = [json.loads(line) for line in lines]
         assert any(event["event"] == "snapshot" and event["restored"] for event in events)
         assert sum(event["event"] == "apply" for event in events) < 100, "it did not replay the history"
