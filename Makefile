@@ -116,7 +116,7 @@ lint: setup ## ruff, mypy, and a check that each import is declared
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	$(BIN)/deptry checkers clusters harness nemesis reports system workloads
+	$(BIN)/deptry applications checkers clusters harness nemesis reports system workloads
 
 docs: setup ## build the manual into build/site, with search and an API reference; a broken link is an error
 	$(BIN)/mkdocs build --strict

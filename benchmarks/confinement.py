@@ -16,12 +16,12 @@ from contextlib import chdir, closing, redirect_stdout
 from dataclasses import replace
 from pathlib import Path
 
-from crosswind.harness.explore.appfile import roles
-from crosswind.harness.explore.appfile.confinement import Confinement
-from crosswind.harness.explore.appfile.file import read
-from crosswind.harness.explore.appfile.shell import Shell
-from crosswind.harness.explore.judgement.actions import Case
-from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.applications.appfile import roles
+from crosswind.applications.appfile.confinement import Confinement
+from crosswind.applications.appfile.file import read
+from crosswind.applications.appfile.shell import Shell
+from crosswind.applications.judgement.actions import Case
+from crosswind.applications.judgement.api import explore_cases
 
 SHOP = Path(__file__).resolve().parents[1] / "examples" / "shop" / "app.toml"
 # The other faults wait for timeouts, which would hide the cost.

@@ -15,7 +15,7 @@ import pymysql
 import redis
 
 import crosswind
-from crosswind.harness.explore.state import Store, Stores, stores_of
+from crosswind.applications.stores import Store, Stores, stores_of
 
 READS = 5
 TRIALS = 10

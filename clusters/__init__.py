@@ -5,7 +5,6 @@ user/ runs a user's own system, and orchestrator/ the included one. They build o
 - process/, container/ and ssh/ run nodes as processes, in containers, or on other machines.
 - proxies/ and netns/ inject network faults, into connections and into packets.
 - disks/ simulates disks that lose power.
-- confinement/ keeps programs away from the developer's servers and files, and files/ reads and resets their files.
 - logs/ follows the nodes' logs, and machine/ has the helpers for this machine's processes, addresses and folders.
 
 The list of clusters is in orchestrator/registry.py, because importing it loads gRPC. The supervisor and the ticker

@@ -34,13 +34,14 @@ if TYPE_CHECKING:
     from crosswind.harness.api import run
     from crosswind.harness.by_hand.client import ClusterClient, ClusterUnavailable
     from crosswind.harness.errors import PlanError, RehearsalError
-    from crosswind.harness.explore import ExplorationFailed, IncompleteExploration, explore, new_key
-    from crosswind.harness.explore.disk.command import Command
-    from crosswind.harness.explore.judgement.actions import Rules
+    from crosswind.applications.api import ExplorationFailed, IncompleteExploration, explore
+    from crosswind.applications.explore.running.scenario import new_key
+    from crosswind.applications.explore.disk.command import Command
+    from crosswind.applications.judgement.actions import Rules
     from crosswind.harness.recording import Recording
     from crosswind.harness.run import Result
     from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime, eventually, start
-    from crosswind.reports.exploration.result import Exploration
+    from crosswind.applications.results.result import Exploration
     from crosswind.reports.stored.record import RecordError
     from crosswind.system.interface import Compacted, Fail, Fault, Node, Start, System
     from crosswind.system.program import Program
@@ -113,6 +114,11 @@ __all__ = [
 ]
 # {module: its public names}
 _HOMES = {
+    "applications.api": ("ExplorationFailed", "IncompleteExploration", "explore"),
+    "applications.explore.disk.command": ("Command",),
+    "applications.explore.running.scenario": ("new_key",),
+    "applications.judgement.actions": ("Rules",),
+    "applications.results.result": ("Exploration",),
     "checkers.formats.reading": ("read_history",),
     "checkers.history": ("History", "HistoryError"),
     "checkers.judging": ("judge",),
@@ -123,13 +129,9 @@ _HOMES = {
     "harness.api": ("run",),
     "harness.by_hand.client": ("ClusterClient", "ClusterUnavailable"),
     "harness.errors": ("PlanError", "RehearsalError"),
-    "harness.explore": ("ExplorationFailed", "IncompleteExploration", "explore", "new_key"),
-    "harness.explore.disk.command": ("Command",),
-    "harness.explore.judgement.actions": ("Rules",),
     "harness.recording": ("Recording",),
     "harness.run": ("Result",),
     "harness.scripted": ("App", "Crashed", "NoEffect", "NotInTime", "eventually", "start"),
-    "reports.exploration.result": ("Exploration",),
     "reports.stored.record": ("RecordError",),
     "system.interface": ("Compacted", "Fail", "Fault", "Node", "Start", "System"),
     "system.sql.client": ("SqlClient",),

@@ -46,16 +46,81 @@ _FOLDERS = {
     "reports.stored": "host record secret_places",
     "reports.terminal": "rate text",
 }
+# {(old package, new package): the modules that have moved from one to the other, and kept their names}
+_PACKAGES = {
+    ("clusters", "applications.sandbox"): """confinement confinement.calls confinement.client
+        confinement.connections confinement.copies confinement.enter confinement.folders confinement.identity
+        confinement.machine_folders confinement.overlay confinement.refused_writes confinement.tracer
+        confinement.view confinement.warden files files.contents files.databases files.folder_modes
+        files.keeper files.tree files.watching""",
+    ("harness.explore", "applications"): "api appfile",
+    ("harness.explore", "applications.explore"): """_released asserted disk disk.command disk.explorer
+        disk.launcher disk.notes disk.outside disk.search disk.servers disk.subject faults faults.later
+        faults.planner faults.points faults.priority faults.recovery faults.source lines lines.places
+        lines.repeating lines.senders profile profile.background profile.pollers profile.runs
+        profile.slow_timers profile.steps races races.orders races.scenario races.source races.timers running
+        running.attempt running.client_errors running.cluster running.evidence running.runner running.scenario
+        running.standby running.stopwatch running.survey running.traffic search search.arguments
+        search.assumed search.confirm search.ending search.jobs search.loop search.options search.progress
+        search.queue search.stopping spelling""",
+    ("harness.explore.appfile", "applications.appfile"): """cases check checks compose confinement copies
+        copies.claims copies.demand copies.follower copies.leader copies.merging copies.permission
+        copies.transcript credentials diagnosis dump_files dumps example_service file front histories
+        instances lookups names outputs partners production readiness recorder replay reply_errors roles
+        search shell startup tokens urls variables write_advice""",
+    ("harness.explore.judgement", "applications.judgement"): """actions api executor executor.client
+        executor.executor executor.file_noise executor.jobs executor.timers executor.watching experiments
+        learning learning.buffers learning.cases learning.causes learning.controls learning.preparing
+        learning.rate_limits learning.recovery learning.runs model model.background model.expected
+        model.habits model.job_rows model.lessons model.memory model.model model.pace model.waits production
+        production.deliveries production.instances production.judging production.playing production.routing
+        production.rule production.scripts production.source production.tasks production.timers
+        production.unasked rules rules.acknowledged rules.alive rules.atomic rules.evidence rules.refused
+        rules.serial rules.under_fault session settings trials trials.fault trials.gathering trials.liveness
+        trials.race trials.running trials.settling trials.task""",
+    ("harness.explore.judgement", "applications.judgement.cases"): "bench pairs scenarios",
+    ("harness.explore.judgement", "applications.judgement.comparing"): """comparison findings messages replies
+        words""",
+    ("harness.explore.judgement", "applications.judgement.search"): """accepting application blind_spots
+        case_facts late_watch planner runner side_effects source team""",
+    ("harness.explore.judgement", "applications.judgement.trials"): "confirmation loop",
+    ("harness.explore.state", "applications.stores"): """differences exchanges file_places file_rows
+        file_store files links masks mongodb mysql mysql_schema noise postgres postgres_schema postgres_wire
+        rabbitmq redis s3 s3_buckets schema stores tracebacks tracker""",
+    ("reports.exploration", "applications.report"): """diagram finding_text for_ci overview page race_text
+        screen text wrapping""",
+    ("reports.exploration", "applications.results"): """baseline causes coverage excerpt finding grouping
+        judgement rank remedies result table_use""",
+    ("reports.exploration", "harness.scripted"): "order",
+    ("reports.exploration", "reports"): "statement",
+}
+_BETWEEN_PACKAGES = {
+    f"{old_package}.{module}": f"{new_package}.{module}"
+    for (old_package, new_package), modules in _PACKAGES.items()
+    for module in modules.split()
+}
+# {a package whose modules now lie in several others: the names that it exported}
+_DISSOLVED = {
+    "harness.explore": ("ExplorationFailed", "IncompleteExploration", "explore", "new_key"),
+    "harness.explore.judgement": (),
+    "reports.exploration": (),
+}
 # {old name: new name}, both below `crosswind`. "module:name" is a function, a class or a constant; on both
 # sides it has the new name of its module. "module:*" stands for all its names.
 MOVED = {
+    **_BETWEEN_PACKAGES,
+    "harness.explore.state": "applications.stores",
+    "harness.explore:ExplorationFailed": "applications.api:ExplorationFailed",
+    "harness.explore:IncompleteExploration": "applications.api:IncompleteExploration",
+    "harness.explore:explore": "applications.api:explore",
+    "harness.explore:new_key": "applications.explore.running.scenario:new_key",
     **{
         f"{folder.partition('.')[0]}.{module}": f"{folder}.{module}"
         for folder, modules in _FOLDERS.items()
         for module in modules.split()
     },
     **{
-        f"harness.explore.{module}": f"harness.explore.{folder}.{module}"
+        f"harness.explore.{module}": f"applications.explore.{folder}.{module}"
         for folder, modules in {
             "faults": "later points priority recovery",
             "races": "orders timers",
@@ -114,8 +179,8 @@ MOVED = {
     "clusters.user.running": "clusters.user.backends.running",
     "harness.around_load": "harness.clients.load_phases",
     "harness.claims": "harness.adapters.capabilities",
-    "harness.explore.excuses": "harness.explore.running.client_errors",
-    "harness.explore.explorer": "harness.explore._released",
+    "harness.explore.excuses": "applications.explore.running.client_errors",
+    "harness.explore.explorer": "applications.explore._released",
     "harness.hunt.doubt": "harness.hunt.stalls",
     "harness.inside": "harness.on_hosts",
     "harness.ways": "harness.adapters.fault_matrix",
@@ -135,14 +200,14 @@ MOVED = {
                 harness.hunt.choice:NO_EFFECT harness.hunt.choice:BROAD_PER_DEEP harness.hunt.choice:UNTRIED
                 harness.hunt.choice:ASKED harness.hunt.choice:LOADS harness.hunt.choice:FIXED_LOAD_SHARE
                 harness.hunt.choice:PACED_S harness.hunt.choice:ROUNDS harness.hunt.choice:KEYS_WAIT""",
-            "harness.explore._released": "harness.explore.races:RaceExplorer",
-            "harness.explore.races.scenario": "harness.explore.races:OrderedScenario",
-            "harness.explore.races.source": "harness.explore.races:ATTEMPTS",
+            "applications.explore._released": "applications.explore.races:RaceExplorer",
+            "applications.explore.races.scenario": "applications.explore.races:OrderedScenario",
+            "applications.explore.races.source": "applications.explore.races:ATTEMPTS",
             "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
         }.items()
         for old in names.split()
     },
-    "harness.explore.disk.search:Search": "harness.explore.disk.search:CrashStates",
+    "applications.explore.disk.search:Search": "applications.explore.disk.search:CrashStates",
     **{
         f"harness.hunt.choice:{name}": f"harness.hunt.planner.{module}:{name}"
         for module, names in {
@@ -271,11 +336,13 @@ MOVED = {
     "harness.search.loop:Search": "harness.search.loop:TaskSource",
     "harness.search.probe:Finding": "harness.search.probe:SimulatedViolation",
     "reports.findings:Finding": "reports.findings:RunFinding",
-    "reports.exploration.order:Step": "reports.exploration.order:RaceStep",
+    "harness.scripted.order:Step": "harness.scripted.order:RaceStep",
     "reports.findings:Event": "reports.rows:Event",
 }
 # The modules that have lost a name, and the packages that have lost a module.
 _LOST_NAMES = {old.partition(":")[0] if ":" in old else old.rpartition(".")[0] for old in MOVED}
+# Importing a module by its old name sets an attribute of its new package, which must not hide a function there.
+_LOST_NAMES |= {"applications.stores", "applications.judgement.rules"}
 
 
 class _Remembering(ModuleType):
@@ -289,6 +356,8 @@ class _Remembering(ModuleType):
         wildcard = MOVED.get(f"{old_module}:*")
         if wildcard and not name.startswith("__") and not find_spec(f"{self.__name__}.{name}"):
             new_name = wildcard.replace("*", name)
+        if f"{old_module}.{name}" in _DISSOLVED:
+            new_name = f"{old_module}.{name}"
         if not new_name:
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
 
@@ -310,6 +379,16 @@ class _KeepsNames(SourceFileLoader):
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         return _Remembering(spec.name)
+
+
+class _Dissolved:
+    """An import loader for a package that has no folder any more. It provides only old names."""
+
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        return _Remembering(spec.name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        vars(module)["__all__"] = list(_DISSOLVED[module.__name__.removeprefix("crosswind.")])
 
 
 class _Alias:
@@ -370,8 +449,12 @@ class _Finder:
             return spec_without_prefix(name)
         if package != "crosswind":
             return None
+        loader: Any
+        if inner_name in _DISSOLVED:
+            loader = _Dissolved()
+            return ModuleSpec(name, loader, origin=name, is_package=True)
         if inner_name in MOVED:  # The whole module has moved.
-            loader: Any = _Alias(f"crosswind.{MOVED[inner_name]}")
+            loader = _Alias(f"crosswind.{MOVED[inner_name]}")
             return ModuleSpec(name, loader, origin=name)
         spec = PathFinder.find_spec(name, path) if inner_name in _LOST_NAMES else None
         if spec is not None and isinstance(spec.loader, SourceFileLoader):

@@ -1,4 +1,4 @@
-"""Plans, executes and reports runs, and provides the related tools. This package may import every other package.
+"""Plans, executes and reports runs, and provides the related tools. Only cli/ imports `applications`.
 
 Start with run.py, which carries out one run and saves it, and with trial.py, which has the phases of a run.
 
@@ -8,7 +8,7 @@ clients/    generates the load, and records the history
 injection/  injects and heals the faults
 judging/    passes the history to the checkers, during the run and after it
 search/     makes many runs: hunts, sweeps, replays and shrinking
-explore/    tries the faults and the orders of an application's requests one by one
+scripted/   lets a test start a system, and inject faults and order requests itself
 by_hand/    finds and uses a running cluster of the orchestrator
 plugin/     the pytest plugin
 cli/        the `crosswind` command

@@ -12,7 +12,7 @@ from typing import Any, Literal
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from crosswind.checkers.verdict import Validity
-from crosswind.reports.exploration.statement import Frame, Statement
+from crosswind.reports.statement import Frame, Statement
 from crosswind.reports.words import visible
 
 # GitHub drops a step summary of more than 1 MiB.

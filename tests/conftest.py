@@ -43,7 +43,7 @@ def ctrl_c_is_heard() -> None:
 def sampled_last_round() -> Iterator[None]:
     """Sample the last round of a search, which could add a minute to each test. test_whole_round.py runs it all."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("crosswind.harness.explore.search.stopping.WHOLE_ROUND_S", 0.0)
+        patch.setattr("crosswind.applications.explore.search.stopping.WHOLE_ROUND_S", 0.0)
         yield
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.harness.explore.appfile.file import read
-from tests.harness.explore.appfile.test_command import run
+from crosswind.applications.appfile.file import read
+from tests.applications.appfile.test_command import run
 
 DOCS = Path(__file__).parents[1] / "docs"
 EXIT_CODES = {

@@ -40,7 +40,8 @@ if sys.version_info < (3, 9):
 SUPERVISOR = "crosswind.clusters.side_supervisor"
 SUPERVISOR_SOURCES = {
     **SHAPER_SOURCES,
-    "crosswind": ("_bugs.py", "_log.py", "_polling.py", "_secret_words.py"),
+    # An exploration also runs the keeper of the containers' files from this code.
+    "crosswind": ("_bugs.py", "_log.py", "_polling.py", "_secret_words.py", "applications/sandbox/*/*.py"),
     "crosswind.clusters": ("[!_]*.py", "*/**/*.py"),
     **dict.fromkeys(("h11", "hpack", "hyperframe", "pamqp"), ("*.py",)),
 }

@@ -12,7 +12,7 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from crosswind.clusters.confinement.client import Sandbox
+from crosswind.applications.sandbox.confinement.client import Sandbox
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.disks.disk import Disk
 from crosswind.clusters.errors import ClusterError

@@ -12,21 +12,21 @@ from pathlib import Path
 from typing import Any
 
 from crosswind._bugs import tell
+from crosswind.applications.appfile.file import AppFile, read
+from crosswind.applications.appfile.instances import with_instances
+from crosswind.applications.appfile.search import check_file, describe, explore_file
+from crosswind.applications.judgement.actions import Case
+from crosswind.applications.report.for_ci import for_ci
+from crosswind.applications.report.screen import terminal_text
+from crosswind.applications.results.judgement import Judgement
+from crosswind.applications.results.rank import Rank
 from crosswind.checkers.cli import EXIT_CODES, OptionError, duration_s
 from crosswind.clusters.errors import ClusterError, HelperFailed
 from crosswind.harness.cli import ci
 from crosswind.harness.cli.flags import add_jobs, add_seed, add_time_limit
 from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.appfile.file import AppFile, read
-from crosswind.harness.explore.appfile.instances import with_instances
-from crosswind.harness.explore.appfile.search import check_file, describe, explore_file
-from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.scripted import AT_EXCHANGE
-from crosswind.reports.exploration.for_ci import for_ci
-from crosswind.reports.exploration.judgement import Judgement
-from crosswind.reports.exploration.rank import Rank
-from crosswind.reports.exploration.screen import terminal_text
 from crosswind.reports.secrets import hide
 
 # A single trial depends on these flags, so the command that repeats it keeps them.

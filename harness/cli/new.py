@@ -15,7 +15,7 @@ from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import PlanError
 
 EXAMPLE = Path(system.__file__).with_name("example.py")
-_APP = Path(__file__).parent.parent / "explore" / "appfile"
+_APP = Path(__file__).parents[2] / "applications" / "appfile"
 FRAMEWORKS = ("django", "rails", "spring", "express", "php")
 
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from crosswind.clusters.proxies.gate import RequestReport
-from crosswind.reports.exploration.order import RaceStep
+from crosswind.harness.scripted.order import RaceStep
 
 # The outcomes of a request that found nothing, or that failed.
 NOTHING = ("empty", "0", "error")

@@ -18,10 +18,10 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted.actors import Actors, Function
 from crosswind.harness.scripted.at_exchange import traps_of
 from crosswind.harness.scripted.blocks import Block
+from crosswind.harness.scripted.order import TO, parse_order, split_turn
 from crosswind.harness.scripted.polling import NOTHING
 from crosswind.harness.scripted.schedule import NAMES, Pauses, Schedule, Stage, Trace
 from crosswind.harness.scripted.session import Session
-from crosswind.reports.exploration.order import TO, parse_order, split_turn
 
 
 class Together:

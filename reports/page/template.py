@@ -14,12 +14,13 @@ from functools import cache
 from importlib import resources
 from typing import Any
 
-from jinja2 import Environment, PackageLoader, StrictUndefined
+from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from crosswind.reports import words
 from crosswind.reports.secrets import hide, learn
 
+_PACKAGE = "crosswind.reports.page"
 _NAME = re.compile(r"\b(?:\w{1,12}-){1,3}\w{1,12}\b")
 # The texts within markup: between tags, and in attributes other than those of style and geometry.
 _TEXT = re.compile(r'(>| (?!(?:class|d|viewBox|[xy]\d?|width|height)=)[\w-]+=")((?<=>)[^<]+|(?<=")[^"]+)')
@@ -29,13 +30,16 @@ class Verbatim(Markup):
     """Markup that is inserted into a page unchanged: our style and script, and packed data with its secrets hidden."""
 
 
-def page_of(template: str, **values: Any) -> str:
-    """Render a template with the given values, and return the HTML."""
+def page_of(template: str, *, package: str = _PACKAGE, **values: Any) -> str:
+    """Render a template with the given values, and return the HTML.
+
+    package: its folder `templates` has the template, which may include those of this package
+    """
     style = _asset("style.css")
     script = _asset("script.js")
     learn()  # Register the environment's secrets, so that the page hides them.
     return (
-        _environment()
+        _environment(package)
         .get_template(template)
         .render(
             policy=Verbatim.escape(
@@ -59,9 +63,9 @@ def whole_names(text: str) -> Markup:
 
 
 @cache
-def _environment() -> Environment:
+def _environment(package: str) -> Environment:
     return Environment(
-        loader=PackageLoader("crosswind.reports.page", "templates"),
+        loader=ChoiceLoader([PackageLoader(package), PackageLoader(_PACKAGE)]),
         autoescape=True,
         undefined=StrictUndefined,
         trim_blocks=True,
@@ -89,7 +93,7 @@ def _hidden(match: re.Match[str]) -> str:
 
 @cache
 def _asset(name: str) -> str:
-    return (resources.files("crosswind.reports.page") / "templates" / name).read_text(encoding="utf-8")
+    return (resources.files(_PACKAGE) / "templates" / name).read_text(encoding="utf-8")
 
 
 def _hash(text: str) -> str:

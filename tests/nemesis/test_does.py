@@ -21,8 +21,6 @@ MAY_LIST = {
     "harness/plugin/matrix.py": "the same, for the orchestrator",
     "harness/cli/fault": "the subcommands of `crosswind fault`, which uses no nemesis",
     "harness/by_hand/faults.py": "the subcommands of `crosswind cluster`, which call the cluster themselves",
-    "harness/explore/": "the faults of an exploration, which are no nemeses",
-    "reports/exploration/": "the same",
 }
 # A fault's name is compared with a text, or looked up in a constant.
 BY_NAME = re.compile(

@@ -9,9 +9,9 @@ from importlib import import_module
 from pathlib import Path
 
 import crosswind
+from crosswind.applications.appfile.file import KEYS, SERVICE_KEYS, STORE_KEYS, STORES
 from crosswind.checkers.judging import JUDGES
 from crosswind.harness.cli import COMMANDS, _parser
-from crosswind.harness.explore.appfile.file import KEYS, SERVICE_KEYS, STORE_KEYS, STORES
 from crosswind.harness.plugin.options import OPTIONS
 from crosswind.nemesis import NEMESES
 from crosswind.system import SYSTEMS

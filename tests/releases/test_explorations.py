@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from crosswind.applications.results.baseline import Baseline
+from crosswind.applications.results.result import Point
 from crosswind.harness.cli import main
-from crosswind.reports.exploration.baseline import Baseline
-from crosswind.reports.exploration.result import Point
 from tests.systems.compose.images import stand_in
 
 

@@ -80,6 +80,27 @@ print(judge(read_history(sys.argv[1]), "register", budget_s=10).valid.value)
     assert python("-c", program, HISTORY) == "yes\n"
 
 
+def test_the_packages_of_explorations_keep_their_old_names(python):
+    program = """
+import pickle
+import crosswind.harness.explore.state.differences, crosswind.harness.explore.judgement.rules.atomic
+from crosswind.harness.explore import *
+from crosswind.harness.explore import judgement, points, state
+from crosswind.harness.explore.judgement import words
+from crosswind.reports.exploration import order, text
+import harness.explore.judgement.actions
+from crosswind import applications
+
+assert explore is crosswind.explore and new_key is crosswind.new_key
+assert judgement.actions.Rules is harness.explore.judgement.actions.Rules is crosswind.Rules
+assert words is applications.judgement.comparing.words and state is applications.stores
+assert callable(state.differences) and callable(judgement.rules.atomic)
+assert pickle.loads(b"ccrosswind.reports.exploration.result\\nExploration\\n.") is crosswind.Exploration
+print(order.parse_order("A:2"))
+"""
+    assert python("-c", program) == "['A', 'A']\n"
+
+
 def test_your_own_checkers_win(python, tmp_path):
     (tmp_path / "checkers").mkdir()
     (tmp_path / "checkers" / "__init__.py").touch()

@@ -13,12 +13,12 @@ import msgspec
 import pytest
 
 import crosswind
+from crosswind.applications.results.result import Point
 from crosswind.checkers.online.stored import read_digest
 from crosswind.harness.cli import main
 from crosswind.harness.judging.judge import judge
 from crosswind.nemesis import schedule
 from crosswind.reports.account import Entry
-from crosswind.reports.exploration.result import Point
 from crosswind.reports.hunt import journal
 from crosswind.reports.page.html import write_report
 from crosswind.reports.stored import record

@@ -2,8 +2,8 @@
 
 import pytest
 
-from crosswind.harness.explore.appfile import file as app_file
-from crosswind.reports.exploration.baseline import Baseline
+from crosswind.applications.appfile import file as app_file
+from crosswind.applications.results.baseline import Baseline
 
 APP = 'commands.pay = "echo “café”"\nroles.db = "redis"\n'
 BASELINE = '["charges:doubled"]\nreason = "the “café”"\n'

@@ -21,6 +21,7 @@ from crosswind.system.description import KNOWN, Description
 from crosswind.system.etcd import Etcd
 from crosswind.system.example import Store
 from crosswind.system.patroni import Database
+from tests.test_packages import PACKAGES
 
 ROOT = Path(__file__).parents[2]
 
@@ -50,7 +51,7 @@ def test_only_the_description_probes_a_system():
     of_a_user = re.compile(r"(?<![a-z])(system|parts?|source|described|description|said)\b")
     found = {
         str(path.relative_to(ROOT))
-        for package in ("checkers", "clusters", "harness", "nemesis", "reports", "system", "workloads")
+        for package in PACKAGES
         for path in (ROOT / package).rglob("*.py")
         if any(map(of_a_user.search, probe.findall(path.read_text(encoding="utf-8"))))
     }

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.clusters.confinement.test_sandbox import write
+from tests.applications.sandbox.confinement.test_sandbox import write
 from tests.systems.compose.images import stand_in
 
 pytestmark = pytest.mark.docker(images=False)
@@ -198,7 +198,7 @@ def test_a_call_to_an_unknown_image_is_a_gap_until_it_is_explained(setting, expl
 def test_a_further_port_is_recorded_if_entry_names_it(explore, shop, listener):
     admin_port = listener.getsockname()[1]
     listener.close()
-    shutil.copy(Path(__file__).parents[1] / "harness/explore/appfile/desk.py", shop / "app")
+    shutil.copy(Path(__file__).parents[1] / "applications/appfile/desk.py", shop / "app")
     service = {
         "image": "${PYTHON_IMAGE}",
         "command": "python3 /app/desk.py",

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 
 import crosswind
-from crosswind.harness.explore.races.orders import NOT_SEEN_TO_GIVE_UP
+from crosswind.applications.explore.races.orders import NOT_SEEN_TO_GIVE_UP
 from tests.truth import interpreter
 from tests.truth.programs import FAMILIES, Program, family, generate
 from tests.truth.scenario import Postgres, Scenario, roles

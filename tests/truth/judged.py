@@ -10,8 +10,8 @@ import tempfile
 from dataclasses import replace
 
 import crosswind
-from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
-from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.applications.judgement.actions import Action, Answer, Case, Reply
+from crosswind.applications.judgement.api import explore_cases
 from tests.truth import interpreter
 from tests.truth.client import Client, functions
 from tests.truth.programs import Writer

@@ -9,6 +9,16 @@ from collections.abc import Sequence
 
 from crosswind.clusters.proxies.gate import RequestReport
 from crosswind.clusters.proxies.pushes import PushReport
+from crosswind.harness.scripted.order import (
+    AT_ONCE,
+    QUEUED,
+    SLOW,
+    SLOW_PUSH,
+    STARTS,
+    TO_ITS_END,
+    RaceStep,
+    split_turn,
+)
 from crosswind.harness.scripted.polling import (
     Request,
     function_polls,
@@ -23,16 +33,6 @@ from crosswind.harness.scripted.schedule.remarks import Remarks
 from crosswind.harness.scripted.schedule.stage import Stage
 from crosswind.harness.scripted.schedule.trace import NAMES, Choice, Trace
 from crosswind.nemesis.nemesis import CLIENT
-from crosswind.reports.exploration.order import (
-    AT_ONCE,
-    QUEUED,
-    SLOW,
-    SLOW_PUSH,
-    STARTS,
-    TO_ITS_END,
-    RaceStep,
-    split_turn,
-)
 
 # How long a push may follow the reply to its sender. The threads of an external server cannot be watched.
 _PUSH_S = 0.05

@@ -6,6 +6,11 @@ import time
 from collections.abc import Sequence
 
 from crosswind.clusters.proxies.pushes import PushReport
+from crosswind.harness.scripted.order import (
+    STARTS,
+    RaceStep,
+    split_turn,
+)
 from crosswind.harness.scripted.polling import (
     Request,
 )
@@ -14,11 +19,6 @@ from crosswind.harness.scripted.schedule.passing import Passing
 from crosswind.harness.scripted.schedule.pauses import Place, place_of
 from crosswind.harness.scripted.schedule.stage import Stage
 from crosswind.harness.scripted.schedule.trace import NAMES, Trace
-from crosswind.reports.exploration.order import (
-    STARTS,
-    RaceStep,
-    split_turn,
-)
 
 # How long an actor may be silent before the next one moves: if all threads sleep, and if it computes or is in `sleep`.
 PATIENCE_S = 0.25

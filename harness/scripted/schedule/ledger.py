@@ -7,15 +7,15 @@ from concurrent.futures import Future
 from crosswind.clusters.proxies.gate import RequestReport
 from crosswind.clusters.proxies.lock_waits import PROTOCOLS
 from crosswind.clusters.proxies.pushes import PushReport
+from crosswind.harness.scripted.order import (
+    TO,
+)
 from crosswind.harness.scripted.polling import (
     Request,
 )
 from crosswind.harness.scripted.schedule.stage import Stage
 from crosswind.harness.scripted.schedule.trace import NAMES, Trace
 from crosswind.nemesis.nemesis import CLIENT
-from crosswind.reports.exploration.order import (
-    TO,
-)
 
 
 class Ledger:

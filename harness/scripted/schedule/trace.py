@@ -6,15 +6,15 @@ import string
 from dataclasses import dataclass, field
 
 from crosswind.clusters.proxies.gate import RequestReport
-from crosswind.harness.scripted.polling import (
-    Request,
-)
-from crosswind.reports.exploration.order import (
+from crosswind.harness.scripted.order import (
     QUEUED,
     SLOW,
     SLOW_PUSH,
     STARTS,
     RaceStep,
+)
+from crosswind.harness.scripted.polling import (
+    Request,
 )
 
 NAMES = string.ascii_uppercase

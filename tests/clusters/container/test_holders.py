@@ -105,6 +105,7 @@ import importlib, pkgutil, sys, zipfile
 zipfile.ZipFile("code.zip").extractall("code")
 sys.path.insert(0, "code")
 import {sidecar.SUPERVISOR}
+import crosswind.applications.sandbox.files.keeper
 from crosswind.clusters.proxies import exchanges, gate
 for it in pkgutil.iter_modules(exchanges.__path__):
     if it.name != "packing":  # which is for the parsers of local roles

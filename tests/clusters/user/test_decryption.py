@@ -95,7 +95,7 @@ def test_explore_finds_a_double_charge_by_name_and_prints_a_test_that_runs(own):
 
 
 @slow
-@pytest.mark.filterwarnings("ignore::crosswind.harness.explore.api.IncompleteExploration")
+@pytest.mark.filterwarnings("ignore::crosswind.applications.api.IncompleteExploration")
 def test_the_correct_twin_passes(own):
     system = {"pay": provider(own), "shop": shop("correct")}
     result = crosswind.explore(system, order, "lose-reply", only="shop -> pay", decrypt="shop -> pay")

@@ -19,7 +19,7 @@ import pytest
 import redis
 
 import crosswind
-from crosswind.reports.exploration import text
+from crosswind.applications.report import text
 from tests.required import lacking
 
 pytestmark = [pytest.mark.long, pytest.mark.systems]

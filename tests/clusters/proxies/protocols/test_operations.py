@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from crosswind.applications.results.result import Exploration, Message, Outcome, Point, Trial
 from crosswind.clusters.proxies.taps import Tap, Taps, Trap
-from crosswind.reports.exploration.result import Exploration, Message, Outcome, Point, Trial
 from tests.clusters.proxies.protocols.talk_http1 import NO_CONTENT, post
 from tests.clusters.proxies.protocols.talk_nats import INFO, message
 from tests.clusters.proxies.protocols.talk_resp import command

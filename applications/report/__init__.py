@@ -1,0 +1,1 @@
+"""Shows the result of an exploration: on the terminal, as a page, and to CI."""

@@ -1,1 +1,0 @@
-"""The result of `crosswind.explore`, as data, as text and as a page."""
