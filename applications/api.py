@@ -35,8 +35,9 @@ from crosswind.applications.explore.spelling import spell
 from crosswind.applications.judgement.actions import Rules
 from crosswind.applications.judgement.api import search_cases
 from crosswind.applications.judgement.cases.scenarios import cases_of
+from crosswind.applications.report import judgement_text
 from crosswind.applications.report.text import summary
-from crosswind.applications.results import judgement
+from crosswind.applications.results.judgement import Judgement
 from crosswind.applications.results.result import RECOVER_S, TRIAL_VARIABLE, Exploration, Point
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.proxies.taps import LATE_S
@@ -176,7 +177,7 @@ def explore(
         judged_result = _search_by_stores(
             system, scenario, faults, _rules_of(judge, check, crash_states), options
         )
-        return _announce(judged_result, judgement.summary(judged_result))
+        return _announce(judged_result, judgement_text.summary(judged_result))
     if isinstance(scenario, tuple):
         raise PlanError(
             "a race between two scenarios requires judge=True; pass that option,"
@@ -258,7 +259,7 @@ def explore(
 
 def _search_by_stores(
     system: Any, scenario: Any, faults: str | Sequence[str] | None, rules: Rules, options: Options
-) -> judgement.Judgement:
+) -> Judgement:
     """Explore a scenario that has no assertions, and judge each trial by the stores."""
     __tracebackhide__ = True
     cases = cases_of(scenario, faults)

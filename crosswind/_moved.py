@@ -203,6 +203,10 @@ MOVED = {
             "applications.explore._released": "applications.explore.races:RaceExplorer",
             "applications.explore.races.scenario": "applications.explore.races:OrderedScenario",
             "applications.explore.races.source": "applications.explore.races:ATTEMPTS",
+            "applications.report.judgement_text": """applications.results.judgement:advice
+                applications.results.judgement:case_line applications.results.judgement:found_line
+                applications.results.judgement:merged applications.results.judgement:summary
+                applications.results.judgement:full_summary applications.results.judgement:without_secrets""",
             "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
         }.items()
         for old in names.split()

@@ -41,8 +41,9 @@ from crosswind.applications.judgement.search.side_effects import SideEffects, Wa
 from crosswind.applications.judgement.search.source import CaseSource, Shared
 from crosswind.applications.judgement.search.team import Alone, Team
 from crosswind.applications.judgement.settings import Settings, check_rules
+from crosswind.applications.report.judgement_text import full_summary, summary
 from crosswind.applications.results.finding import Rule
-from crosswind.applications.results.judgement import Judgement, full_summary, summary
+from crosswind.applications.results.judgement import Judgement
 from crosswind.applications.results.result import (
     BLIND_SPOTS,
     CASES,

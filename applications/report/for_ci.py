@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from typing import Literal
 
 from crosswind.applications.report.finding_text import finding_lines
+from crosswind.applications.report.judgement_text import case_line
 from crosswind.applications.results.causes import Cause
 from crosswind.applications.results.excerpt import excerpt_of
-from crosswind.applications.results.judgement import Judgement, case_line, verdict
+from crosswind.applications.results.judgement import Judgement, verdict
 from crosswind.applications.results.remedies import cause_of, places_to_change
 from crosswind.reports.ci import Listed, SearchResult
 

@@ -14,9 +14,11 @@ from markupsafe import Markup, escape
 from crosswind.applications.report import overview, race_text, text
 from crosswind.applications.report.diagram import diagram
 from crosswind.applications.report.for_ci import by_status
+from crosswind.applications.report.judgement_text import advice
 from crosswind.applications.results import coverage, excerpt, judgement, remedies
 from crosswind.applications.results.grouping import grouped_failures
 from crosswind.applications.results.result import ASSUMED, ASSUMPTIONS, BLIND_SPOTS, Exploration, Outcome
+from crosswind.checkers.words import count
 from crosswind.reports.page.template import page_of
 from crosswind.reports.words import visible
 
@@ -54,7 +56,9 @@ def write_report(result: Exploration, parent: Path) -> Path:
         last_round=coverage.last_round(result),
         assumptions=[entry.case for entry in result.account if entry.unit == ASSUMPTIONS],
         text=text,
-        judgement=judgement,
+        verdict=judgement.verdict,
+        advice=advice,
+        count=count,
         race_text=race_text,
         diagram=diagram,
         excerpt=excerpt,

@@ -13,18 +13,11 @@ from pathlib import Path
 from crosswind.applications.report import overview
 from crosswind.applications.report.finding_text import short_lines
 from crosswind.applications.report.for_ci import by_status
+from crosswind.applications.report.judgement_text import advice, case_line, full_summary, without_secrets
 from crosswind.applications.report.wrapping import terminal_width, wrapped
 from crosswind.applications.results.causes import Cause
 from crosswind.applications.results.coverage import amount, last_round
-from crosswind.applications.results.judgement import (
-    Judgement,
-    advice,
-    case_line,
-    full_summary,
-    verdict,
-    with_flags,
-    without_secrets,
-)
+from crosswind.applications.results.judgement import Judgement, verdict, with_flags
 from crosswind.applications.results.result import Outcome
 from crosswind.checkers.verdict import Validity
 from crosswind.checkers.words import count

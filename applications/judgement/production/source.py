@@ -18,8 +18,9 @@ from crosswind.applications.judgement.production.judging import Judge, Judged, U
 from crosswind.applications.judgement.production.rule import finding_in
 from crosswind.applications.judgement.production.scripts import Rehearsal, Variation
 from crosswind.applications.judgement.search.source import Shared
+from crosswind.applications.report.judgement_text import case_line, found_line
 from crosswind.applications.results.finding import Rule
-from crosswind.applications.results.judgement import CaseResult, case_line, found_line
+from crosswind.applications.results.judgement import CaseResult
 from crosswind.applications.results.result import BLIND_SPOTS, CASES, VARIATIONS, Outcome, Trial
 from crosswind.applications.stores import StoreError
 from crosswind.checkers.verdict import Validity

@@ -16,8 +16,9 @@ from crosswind.applications.judgement.production.scripts import Rehearsal
 from crosswind.applications.judgement.production.source import RehearsalSource
 from crosswind.applications.judgement.search.source import CaseSource, Shared
 from crosswind.applications.judgement.search.team import Alone
+from crosswind.applications.report.judgement_text import case_line
 from crosswind.applications.results.finding import Finding, Guess
-from crosswind.applications.results.judgement import Judgement, case_line, with_flags
+from crosswind.applications.results.judgement import Judgement, with_flags
 from crosswind.applications.results.result import Outcome, Trial
 from crosswind.checkers.words import count
 from crosswind.clusters.errors import ClusterError

@@ -31,8 +31,9 @@ from crosswind.applications.judgement.search.runner import CaseRunner
 from crosswind.applications.judgement.search.side_effects import Watch
 from crosswind.applications.judgement.search.team import Alone, Team
 from crosswind.applications.report import text
+from crosswind.applications.report.judgement_text import case_line, found_line
 from crosswind.applications.results.finding import Rule
-from crosswind.applications.results.judgement import CaseResult, Judgement, case_line, found_line
+from crosswind.applications.results.judgement import CaseResult, Judgement
 from crosswind.applications.results.result import (
     ASSUMPTIONS,
     CASES,

@@ -12,9 +12,9 @@ from crosswind.applications.explore.search.confirm import confirm
 from crosswind.applications.report import text
 from crosswind.applications.report.finding_text import entry_lines
 from crosswind.applications.report.for_ci import for_ci
+from crosswind.applications.report.judgement_text import summary
 from crosswind.applications.report.page import write_report
 from crosswind.applications.report.screen import screen
-from crosswind.applications.results.judgement import summary
 from crosswind.applications.results.result import Exploration, Outcome, Point, Trial
 from crosswind.reports.ci import Listed, as_annotations, as_json, as_junit, step_summary
 from tests.applications.explore.lines.test_ci import RESULT

@@ -10,8 +10,9 @@ import pytest
 
 from crosswind import Rules, Validity
 from crosswind.applications.judgement.search.accepting import close_baseline, open_baseline
+from crosswind.applications.report.judgement_text import summary
 from crosswind.applications.report.page import write_report
-from crosswind.applications.results.judgement import CaseResult, Judgement, summary, verdict
+from crosswind.applications.results.judgement import CaseResult, Judgement, verdict
 from crosswind.applications.results.result import FAULTS, Outcome, Trial
 from crosswind.harness.errors import PlanError
 from tests.applications.judgement import test_judgement_groups as rows

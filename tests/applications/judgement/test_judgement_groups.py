@@ -11,9 +11,10 @@ from crosswind.applications.judgement.actions import Answer, NotJudged, Reply, R
 from crosswind.applications.judgement.comparing.comparison import Comparison
 from crosswind.applications.judgement.comparing.replies import with_status
 from crosswind.applications.judgement.comparing.words import admits_failure, uses_up_token
+from crosswind.applications.report.judgement_text import summary
 from crosswind.applications.report.page import write_report
 from crosswind.applications.results.finding import Finding, Rule
-from crosswind.applications.results.judgement import CaseResult, Judgement, summary
+from crosswind.applications.results.judgement import CaseResult, Judgement
 from crosswind.applications.results.result import FAULTS, ORDERS, Message, Outcome, Point, Trial
 from crosswind.applications.stores import Change, Masks, StoreError
 from crosswind.applications.stores.files import Folder

@@ -9,10 +9,11 @@ import pytest
 from crosswind.applications.judgement.actions import Action, Case
 from crosswind.applications.judgement.search.case_facts import note_case
 from crosswind.applications.report.for_ci import for_ci
+from crosswind.applications.report.judgement_text import full_summary
 from crosswind.applications.report.screen import screen
 from crosswind.applications.report.wrapping import wrapped
 from crosswind.applications.results.finding import Evidence, Finding, Guess, Part, Rule
-from crosswind.applications.results.judgement import full_summary, verdict
+from crosswind.applications.results.judgement import verdict
 from crosswind.applications.results.rank import Rank
 from crosswind.applications.results.result import BLIND_SPOTS, Message, Outcome
 from crosswind.harness.errors import PlanError
