@@ -2,6 +2,14 @@
 
 `stores` is the entry point. It opens a tracker (see `tracker`) for each database, cache, queue and folder.
 `masks` hides the values that vary between identical runs, and `differences` and `links` compare what is left.
+
+To add a kind of store:
+
+1. Write a `Tracker` (`tracker.py`) in a module of its own. `s3.py` is a short example.
+2. Add its name to `Kind` in `tracker.py`. In `stores.py`, let `stores_of` recognise its role, and `Stores._open` make
+   its tracker. The role, which starts the server, is in `system/servers/`.
+3. To offer it in an app.toml, add it to `STORES` in `appfile/file.py`. `appfile/dumps.py` makes its role,
+   `appfile/urls.py` its URL, and `appfile/confinement.py` knows its usual port.
 """
 
 from crosswind.applications.stores.differences import Difference, differences, show
