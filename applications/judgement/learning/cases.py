@@ -158,8 +158,8 @@ def _expect_changes(expected: Expected) -> Steps[None]:
     if expected.changed_tables():
         return
     problem = f"{expected.action.name} {answered(expected.once.replies[0])}, but changes nothing"
-    if expected.comparison.unjudged:
-        problem += f" that is judged ({'; '.join(expected.comparison.unjudged)})"
+    if expected.omissions.notes:
+        problem += f" that is judged ({'; '.join(sorted(expected.omissions.notes))})"
     yield lessons.Outdated(expected.title)
     raise NotJudged(problem, Validity.VACUOUS)
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from crosswind.applications.judgement.actions import Action, Case, Reply
-from crosswind.applications.judgement.comparing.comparison import Comparison, Match
+from crosswind.applications.judgement.comparing.comparison import Comparison, Match, Omissions
 from crosswind.applications.judgement.comparing.replies import as_state, only_reads
 from crosswind.applications.judgement.experiments import Observation, Run
 from crosswind.applications.judgement.model import lessons
@@ -30,6 +30,7 @@ class Expected:
     probes:   the runs from its start that were made to locate it, until it has controls of its own
     learned:  the sequences of actions whose runs are enough to judge by
     changes:  the tables that its work changes
+    omissions: what the comparison has left out of its runs and trials. No rule reads this
     between_calls: the states between the requests of its action, or None until a finding has needed them
     rate_limits:   for each table that was examined, whether it holds a rate limit
     endurance:  after how few resets each symptom of wear may come without a fault
@@ -53,6 +54,7 @@ class Expected:
     def _begin(self) -> None:
         self.is_learned = False
         self.comparison = Comparison(self.habits.rules, self.case.sessions, self.habits.background.noise)
+        self.omissions = Omissions()
         self.learned: list[Actions] = []
         self.between_calls: tuple[State, ...] | None = None
         self._runs: dict[Actions, tuple[Run, ...]] = {}
@@ -60,6 +62,7 @@ class Expected:
     def fit(self, lesson: lessons.CaseLesson) -> None:
         self._fit_runs(lesson)
         self._fit_findings(lesson)
+        self._fit_omissions(lesson)
 
     def _fit_runs(self, lesson: lessons.CaseLesson) -> None:
         match lesson:
@@ -81,10 +84,8 @@ class Expected:
             case lessons.Learned():
                 self.is_learned = True
                 self.changes = self.changed_tables()
-            case lessons.Varies(_, patterns, is_used):
+            case lessons.Varies(_, patterns):
                 self.comparison.noise.add(patterns)
-                if is_used:
-                    self.comparison.left_out.update(patterns)
 
     def _fit_findings(self, lesson: lessons.CaseLesson) -> None:
         """Take in what only a finding has made worth learning."""
@@ -101,6 +102,26 @@ class Expected:
                 self.lasting.clear()
             case lessons.HasControl(_, names):
                 self.controlled |= names
+
+    def _fit_omissions(self, lesson: lessons.CaseLesson) -> None:
+        match lesson:
+            case lessons.TrialEnds(_, states):
+                self.omissions |= self.comparison.omissions(states)
+            case lessons.Control(_, _, run) if self.is_learned:
+                self.omissions |= self.comparison.omissions([run.state])
+            case lessons.Varies(_, patterns, is_used=True):
+                self.omissions |= Omissions(frozenset(patterns))
+            case lessons.Varies() | lessons.Explained() | lessons.Learned():
+                self.omissions |= self.comparison.omissions(self._control_states())
+
+    def _control_states(self) -> Iterator[State]:
+        """Yield the states after the runs without faults, and for a race their replies too."""
+        for actions in dict.fromkeys([*self.learned, *self._runs]):
+            for run in self.runs_of(actions):
+                yield run.state
+                if self.is_race:
+                    for action, reply in zip(actions, run.replies, strict=False):
+                        yield as_state(action.name, reply)
 
     def _compare(self, actions: Actions, *, are_enough: bool) -> None:
         runs = self.runs_of(actions)

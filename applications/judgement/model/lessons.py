@@ -256,6 +256,13 @@ class Varies(CaseLesson):
 
 
 @dataclass(frozen=True)
+class TrialEnds(CaseLesson):
+    """The states that a run of a trial has seen. The report says what the comparison leaves out of them."""
+
+    states: tuple[State, ...]
+
+
+@dataclass(frozen=True)
 class BetweenCalls(CaseLesson):
     """The action leaves these states if it ends between two of its requests."""
 

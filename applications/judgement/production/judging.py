@@ -136,12 +136,12 @@ class Judge:
     def _compare(self, variation: Variation, run: Played) -> Judged:
         """Compare a run with the nearest run of any reference, and leave out what differs by chance."""
         yardstick = self.yardsticks[variation.references]
-        candidates = [
-            Judged(run, yardstick.match(run, control), reference)
-            for reference in variation.references
-            for control in self._runs_of(reference)
-            if not reference.gives_way or may_have_given_way(run, control)
-        ]
+        candidates = []
+        for reference in variation.references:
+            for control in self._runs_of(reference):
+                if not reference.gives_way or may_have_given_way(run, control):
+                    yardstick.note_omissions(run, control)
+                    candidates.append(Judged(run, yardstick.match(run, control), reference))
         best = min(candidates, key=lambda candidate: candidate.match.distance)
         assert best.nearest
         by_chance = set(self._chance_kinds(yardstick, best.nearest))

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from crosswind.applications.judgement.actions import Action, Answer, Case, Reply, Rules
-from crosswind.applications.judgement.comparing.comparison import Comparison, Match
+from crosswind.applications.judgement.comparing.comparison import Comparison, Match, Omissions
 from crosswind.applications.judgement.comparing.findings import clause, finding_of, leading
 from crosswind.applications.judgement.production.playing import Played
 from crosswind.applications.judgement.production.scripts import Rehearsal, Variation
@@ -47,6 +47,7 @@ class Yardstick:
         self._rule = rehearsal.rule
         # The columns that a second delivery has set to the current time.
         self.renewed: set[str] = set()
+        self.omissions = Omissions()
         self.states = Comparison(rules, rehearsal.sessions, noise)
         # One route may answer with a new id at one place of a script, and with a stored one at another.
         self.replies: dict[int, Comparison] = defaultdict(lambda: Comparison(rules, ()))
@@ -62,8 +63,29 @@ class Yardstick:
             for index, replies in enumerate(zip(*(run.replies for run in runs), strict=True)):
                 self.replies[index].masks.learn([_as_state(name, reply) for name, reply in replies])
 
+    def note_omissions(self, trial: Played, reference: Played) -> None:
+        """Note for the report what `match` leaves out of these runs."""
+        self.omissions |= self.states.omissions([*trial.states, *reference.states])
+        if self._rule is Rule.INSTANCES:
+            for index, (name, reply) in enumerate(trial.replies):
+                self.omissions |= self.replies[index].omissions([_as_state(name, reply)])
+        is_one_piece = len(trial.states) == 1
+        if self._is_redelivery(trial, reference) and is_one_piece and not self._differences(trial, reference):
+            for update in _last_updates(trial):
+                self.renewed |= {f"{update.table}.{path}" for path in _clock_paths(update)}
+
     def match(self, trial: Played, reference: Played) -> Match:
         """Return how a run differs from a run of a reference."""
+        found = self._differences(trial, reference)
+        if self._is_redelivery(trial, reference) and not found:
+            found = self._behind_masks(trial)
+        return Match(found)
+
+    def _is_redelivery(self, trial: Played, reference: Played) -> bool:
+        is_repeated = trial.job_came_again or len(trial.replies) > len(reference.replies)
+        return self._rule is Rule.REDELIVERY and is_repeated
+
+    def _differences(self, trial: Played, reference: Played) -> dict[Difference, Guess | None]:
         found: dict[Difference, Guess | None] = {}
         for state, wanted in zip(trial.states, reference.states, strict=True):
             found |= self.states.match(state, wanted, in_race=self._rule is Rule.TIMER).differences
@@ -75,10 +97,7 @@ class Yardstick:
             found |= _other_statuses(trial, reference)
         elif trial.queues:
             found = _beside_the_broker(found, trial.queues, reference)
-        is_repeated = trial.job_came_again or len(trial.replies) > len(reference.replies)
-        if self._rule is Rule.REDELIVERY and is_repeated and not found:
-            found = self._behind_masks(trial)
-        return Match(found)
+        return found
 
     def _behind_masks(self, trial: Played) -> dict[Difference, Guess | None]:
         """Compare the second delivery with the first of the same run, which needs no masks."""
@@ -109,22 +128,25 @@ class Yardstick:
 
     def _rewritten(self, trial: Played) -> Iterator[Difference]:
         """Yield the values that the last delivery has replaced behind their masks, such as a licence key."""
-        rows_before = {(change.table, change.key): change.new for change in trial.before_last}
-        for change in trial.states[-1]:
-            row_before = rows_before.get((change.table, change.key))
-            if (
-                not (row_before and change.new)
-                or change.store in ("stub", "smtp", "file")
-                or change.table in trial.queues
-            ):
-                continue
-            update = replace(change, old=row_before)
-            old, new = written(update)
-            clock_paths = {path for path in new if _may_be_clock(old.get(path), new[path])}
-            self.renewed |= {f"{change.table}.{path}" for path in clock_paths}
+        for update in _last_updates(trial):
             for fact in self.states.view((update,)):
-                if rest := fact.without(clock_paths):
-                    yield Difference(change.table, "extra", rest, None)
+                if rest := fact.without(_clock_paths(update)):
+                    yield Difference(update.table, "extra", rest, None)
+
+
+def _last_updates(trial: Played) -> Iterator[Change]:
+    """Yield the rows that earlier deliveries have written, as updates by the last delivery."""
+    rows_before = {(change.table, change.key): change.new for change in trial.before_last}
+    for change in trial.states[-1]:
+        row_before = rows_before.get((change.table, change.key))
+        is_data = change.store not in ("stub", "smtp", "file") and change.table not in trial.queues
+        if row_before and change.new and is_data:
+            yield replace(change, old=row_before)
+
+
+def _clock_paths(update: Change) -> set[str]:
+    old, new = written(update)
+    return {path for path in new if _may_be_clock(old.get(path), new[path])}
 
 
 def _other_ids(name: str, again: Reply, first: Reply, state: State) -> Iterator[Difference]:

@@ -249,11 +249,9 @@ class RehearsalSource:
                 )
             for comparison in (yardstick.states, *yardstick.replies.values()):
                 result.masks = sorted({*result.masks, *comparison.masks.listed()})
-                result.note(*comparison.unjudged)
-                for pattern in sorted(map(str, comparison.left_out)):
-                    result.note(
-                        f"{self.case.title}: {pattern} is left out, since a timer or chance changes that"
-                    )
+            result.note(*sorted(yardstick.omissions.notes))
+            for pattern in sorted(map(str, yardstick.omissions.patterns)):
+                result.note(f"{self.case.title}: {pattern} is left out, since a timer or chance changes that")
 
     def runner_of(self, trial: Trial) -> _Repeater:
         return _Repeater(self, self._taken[trial.variation], self._application.cluster)

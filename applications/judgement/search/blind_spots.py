@@ -18,16 +18,15 @@ _BY_CHANCE = (
 
 
 def note_unjudged(result: Judgement, expected: Expected, traffic: Background) -> None:
-    comparison = expected.comparison
-    result.note(*comparison.unjudged)
-    for pattern in sorted(comparison.left_out, key=str):
+    result.note(*sorted(expected.omissions.notes))
+    for pattern in sorted(expected.omissions.patterns, key=str):
         if pattern.path:
             result.note(f"{pattern} is left out: {_LEFT_OUT}")
         else:
             result.account.leave_out(BLIND_SPOTS, pattern, f"{_LEFT_OUT}; if it is late work, raise quiet_s")
     for what, reason in _blind_spots(expected, traffic):
         result.account.leave_out(BLIND_SPOTS, what, reason)
-    result.masks = sorted({*result.masks, *comparison.masks.listed()})
+    result.masks = sorted({*result.masks, *expected.comparison.masks.listed()})
 
 
 def _blind_spots(expected: Expected, traffic: Background) -> Iterator[tuple[object, str]]:
@@ -45,7 +44,8 @@ def _blind_spots(expected: Expected, traffic: Background) -> Iterator[tuple[obje
             and not message.harmless
             and statement_of(message) not in traffic.ticking
         )
-        for pattern in expected.comparison.contested([run.state for run in runs], timed):
+        states = [run.state for run in runs]
+        for pattern in expected.comparison.contested(states, timed, expected.omissions.patterns):
             if ":" in pattern.table or pattern.path.partition(".")[0] in writes:
                 yield pattern, _CONTESTED if pattern in timed else _BY_CHANCE
         filled_tables = {fact.table for fact in expected.comparison.view(runs[-1].state) if not fact.key}

@@ -9,6 +9,7 @@ from crosswind.applications.explore.races.scenario import describe_order
 from crosswind.applications.explore.running.attempt import Attempt
 from crosswind.applications.judgement.experiments import (
     IDLE_S,
+    MuteFiles,
     Observation,
     ReadLogs,
     Reset,
@@ -26,6 +27,7 @@ from crosswind.applications.judgement.model.lessons import (
     Lasting,
     Steps,
     TrialBegins,
+    TrialEnds,
     WaitInFull,
 )
 from crosswind.applications.judgement.model.model import Model
@@ -37,7 +39,7 @@ from crosswind.applications.judgement.trials.race import run_race
 from crosswind.applications.judgement.trials.task import Seen, Task
 from crosswind.applications.results.finding import Finding, Rule
 from crosswind.applications.results.result import Outcome, Trial
-from crosswind.applications.stores import Difference, differences
+from crosswind.applications.stores import Difference, State, differences
 from crosswind.harness.scripted import Crashed
 from crosswind.reports.secrets import hide
 
@@ -89,6 +91,7 @@ def run_trial(model: Model, expected: Expected, task: Task) -> Steps[TrialRun]:
         seen.hit = True
 
     log = model.trial_log
+    yield TrialEnds(expected.title, _states_in(log))
     trial = Trial(task.point, seen.outcome, seen.hit, notes=list(seen.notes), seconds=habits.now_s - began_s)
     exited_nodes = dict.fromkeys(node for observation in log for node in observation.exits)
     trial.excused = [*seen.verdict.notes, *seen.excused]
@@ -114,6 +117,11 @@ def run_trial(model: Model, expected: Expected, task: Task) -> Steps[TrialRun]:
     )
     exposure_s = _exposure_s(expected, log, seen.verdict.suspected, trial.seconds) if trial.finding else 0.0
     return TrialRun(attempt, seen, began_s, exposure_s, expected.changes)
+
+
+def _states_in(log: Sequence[Observation]) -> tuple[State, ...]:
+    # The state of MuteFiles holds only the changes that it has muted.
+    return tuple(seen.state for seen in log if seen.state and not isinstance(seen.experiment, MuteFiles))
 
 
 def _gone(expected: Expected, task: Task, error: Crashed) -> Finding:

@@ -47,7 +47,8 @@ def differs(usual, got, in_race=False, **rules):
     comparison = Comparison(Rules(**rules), ())
     comparison.learn([tuple(usual)] * 2)
     match = comparison.match(tuple(got), tuple(usual), in_race=in_race)
-    assert match.differences or (rules and comparison.unjudged), "only the user may drop a difference"
+    notes = comparison.omissions([tuple(got), tuple(usual)]).notes
+    assert match.differences or (rules and notes), "only the user may drop a difference"
     return bool(match.suspects)
 
 

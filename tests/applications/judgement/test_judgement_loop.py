@@ -103,7 +103,7 @@ def test_a_failure_in_the_work_that_never_comes_back_is_neither_confirmed_nor_a_
 def test_a_row_of_another_table_that_never_comes_back_is_chance_and_is_named():
     poll = Poll([*votes(2), SWEEP], *[votes(2)] * 99)
     assert not poll.settle().first.run.finding
-    assert [pattern.table for pattern in poll.session.model.cases["vote+vote"].comparison.left_out] == [
+    assert [pattern.table for pattern in poll.session.model.cases["vote+vote"].omissions.patterns] == [
         "sweeps"
     ]
 
