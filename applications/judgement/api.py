@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import statistics
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,6 +15,7 @@ from crosswind.applications.explore.faults.points import ALL, Selection, fault_n
 from crosswind.applications.explore.faults.priority import Costs
 from crosswind.applications.explore.lines import locate
 from crosswind.applications.explore.races.scenario import single_trial
+from crosswind.applications.explore.running.attempt import TrialRunner
 from crosswind.applications.explore.running.stopwatch import timed
 from crosswind.applications.explore.running.survey import note_strangers
 from crosswind.applications.explore.search.arguments import (
@@ -47,6 +48,7 @@ from crosswind.applications.results.judgement import Judgement
 from crosswind.applications.results.result import (
     BLIND_SPOTS,
     CASES,
+    Trial,
 )
 from crosswind.applications.stores import StoreError, Stores
 from crosswind.applications.stores.stores import expect_drivers
@@ -135,35 +137,45 @@ def search_cases(
     team:    the searches on other copies of the application that share the cases
     """
     team = team or Alone()
-    trial = options.trial
     limits = limits_of(options.fail_fast, options.time_limit_s, _GRACE_S, team.began_s)
-    described, allowed_links = local_system(system), links_of(options.allow_gaps)
-    check_rules(rules, Description.of(described).parts)
-    expect_drivers(described)
+
+    # Check the arguments before anything starts.
+    local = local_system(system)
+    allowed_links = links_of(options.allow_gaps)
+    check_rules(rules, Description.of(local).parts)
+    expect_drivers(local)
     settings = Settings.of(rules, options)
-    is_order = trial.startswith(RACE) and bool(single_trial(trial))
-    names = [it for it in fault_names(ALL if faults is None else faults) if it != RACE]
-    selection = Selection(
-        names, options.only, options.skip, options.repeats, "" if is_order else trial, in_orders=not names
-    )
-    decrypted = [" -> ".join(link) for link in links_to_decrypt(options.decrypt, described)]
-    hide, network = Secrets(described).hide, network_of(described, options.network)
-    learn(described)
+    selection, case_sizes = _selection(faults, options)
+    decrypted = [" -> ".join(link) for link in links_to_decrypt(options.decrypt, local)]
+    hide = Secrets(local).hide
+    network = network_of(local, options.network)
+    learn(local)
+
+    is_recorded = callable(cases)
     new_app = partial(start, system, seed=options.seed, network=network, decrypt=decrypted)
-    application = Application(new_app, settings, keeps_cluster=callable(cases))
-    roles = ", ".join(Description.of(described).parts) or "its services"
+    application = Application(new_app, settings, keeps_cluster=is_recorded)
     result = Judgement(
-        roles, hide(title), False, "", options.seed, bool(options.allow_gaps) and not allowed_links,
-        warnings=misspelled(described), allowed_links=allowed_links, decrypted=decrypted, is_recorded=callable(cases),
-        shard=options.shard, requires_first_round=options.require_first_round and not trial, is_replay=bool(trial),
-    )  # fmt: skip
+        ", ".join(Description.of(local).parts) or "its services",
+        hide(title),
+        False,
+        "",
+        seed=options.seed,
+        allow_gaps=bool(options.allow_gaps) and not allowed_links,
+        warnings=misspelled(local),
+        allowed_links=allowed_links,
+        decrypted=decrypted,
+        is_recorded=is_recorded,
+        shard=options.shard,
+        requires_first_round=options.require_first_round and not options.trial,
+        is_replay=bool(options.trial),
+    )
     open_baseline(result, rules)
     if on_start:
         on_start(result)
-    # One trial belongs to one kind of case, and so does a list of faults that is only "race".
-    sizes = [2] if is_order or not names else [1] if trial else [1, 2]
-    job_count = _job_count(options, described, is_recorded=callable(cases))
+
+    job_count = _job_count(options, local, is_recorded=is_recorded)
     with (
+        # Only the leader of a team writes the report.
         reporting(result, lambda: describe(result))
         if team.is_leader
         else timed("the rest", result.seconds_of),
@@ -175,17 +187,18 @@ def search_cases(
             progress,
             selection,
             Costs(application.cluster),
-            lambda it: hide(command(it)),
-            watch,
-            faults is None,
-            team,
+            command=lambda case: hide(command(case)),
+            watch=watch,
+            is_thinned=faults is None,
+            team=team,
         )
         work = _Work()
+        # `search_within` may run the ending itself. The stack makes sure that it runs exactly once.
         ending = ExitStack()
         ending.callback(_end, shared, work, folder)
         try:
             with ending:
-                search = partial(_search, shared, cases, sizes, job_count, work)
+                search = partial(_search, shared, cases, case_sizes, job_count, work)
                 search_within(limits, search, result, ending.close)
         except StoreError as error:
             raise PlanError(str(error)) from None
@@ -194,6 +207,23 @@ def search_cases(
         if team.is_leader:
             close_baseline(result, rules)
     return result
+
+
+def _selection(faults: str | Sequence[str] | None, options: Options) -> tuple[Selection, list[int]]:
+    """Return the faults to try, and how many actions a case may have: one for faults, and two for a race."""
+    is_order = options.trial.startswith(RACE) and bool(single_trial(options.trial))
+    names = [name for name in fault_names(ALL if faults is None else faults) if name != RACE]
+    single_fault = "" if is_order else options.trial
+    selection = Selection(
+        names, options.only, options.skip, options.repeats, single_fault, in_orders=not names
+    )
+
+    # One trial belongs to one kind of case, and so does a list of faults that is only "race".
+    if is_order or not names:
+        return selection, [2]
+    if single_fault:
+        return selection, [1]
+    return selection, [1, 2]
 
 
 @dataclass(slots=True)
@@ -207,45 +237,68 @@ class _Work:
 
 def _end(shared: Shared, work: _Work, folder: Path | None) -> None:
     """Complete the account, and only then look for the lines of the findings, which must not add to it."""
-    application = shared.application
-    result = shared.result
     unasked = work.unasked
     sources = work.sources + (unasked.races if unasked else [])
     rehearsals = work.rehearsals | (unasked.rehearsals if unasked else {})
-    found = (
-        [*result.findings, *result.to_review]
-        if result.finished and not application.settings.rules.accept
-        else []
-    )
-    trials = [result.first_trial(it) for it in found if not it.is_known]
-    races_timers = any(source.case.rule is Rule.TIMER for source in rehearsals.values())
-    is_chosen = any(source.case.is_named for source in rehearsals.values())
-    if folder and not is_chosen and application.model.habits.background.has_timers and not races_timers:
-        result.note_untried("the races of the application's timers; set timers = true")
-    has_tasks = any(action.is_task for source in sources for action in source.case.actions)
-    runners = {it.case.title: it.runner for it in sources}
+    trials = _trials_to_locate(shared)
+    if folder and _has_unraced_timers(shared, rehearsals.values()):
+        shared.result.note_untried("the races of the application's timers; set timers = true")
+
     try:
         _note_outside_calls(unasked.shared if unasked and unasked.has_begun else shared)
         if unasked:
             unasked.close()
-        shared.progress.case = "after the search"
-        shared.progress.show("looking for the lines of the findings")
-        left_s = shared.progress.limits.left_for_lines_s
-        locate(
-            trials,
-            application.running,
-            lambda it: rehearsals[it.case].runner_of(it) if it.variation else runners[it.case],
-            folder=folder,
-            of_test=not folder or has_tasks,
-            left_s=left_s,
-        )
+        _find_lines(shared, trials, sources, rehearsals, folder)
     finally:
         try:
-            application.cluster.end()
+            shared.application.cluster.end()
         except (Crashed, NoEffect) as error:
             if not (unasked and unasked.has_begun):
                 raise
-            result.note(f"after the trials that app.toml has not asked for: {error}".partition("\n")[0])
+            shared.result.note(
+                f"after the trials that app.toml has not asked for: {error}".partition("\n")[0]
+            )
+
+
+def _trials_to_locate(shared: Shared) -> list[Trial]:
+    """Return the first trial of each new finding."""
+    result = shared.result
+    if not result.finished or shared.application.settings.rules.accept:
+        return []
+    findings = [finding for finding in (*result.findings, *result.to_review) if not finding.is_known]
+    return [result.first_trial(finding) for finding in findings]
+
+
+def _has_unraced_timers(shared: Shared, rehearsals: Collection[RehearsalSource]) -> bool:
+    """Tell whether the application has timers that no rehearsal races, unless the user has chosen the cases."""
+    if any(source.case.is_named or source.case.rule is Rule.TIMER for source in rehearsals):
+        return False
+    return shared.application.model.habits.background.has_timers
+
+
+def _find_lines(
+    shared: Shared,
+    trials: Sequence[Trial],
+    sources: Sequence[CaseSource],
+    rehearsals: Mapping[str, RehearsalSource],
+    folder: Path | None,
+) -> None:
+    runners = {source.case.title: source.runner for source in sources}
+
+    def runner_of(trial: Trial) -> TrialRunner:
+        return rehearsals[trial.case].runner_of(trial) if trial.variation else runners[trial.case]
+
+    has_tasks = any(action.is_task for source in sources for action in source.case.actions)
+    shared.progress.case = "after the search"
+    shared.progress.show("looking for the lines of the findings")
+    locate(
+        trials,
+        shared.application.running,
+        runner_of,
+        folder=folder,
+        of_test=not folder or has_tasks,
+        left_s=shared.progress.limits.left_for_lines_s,
+    )
 
 
 def _note_outside_calls(shared: Shared) -> None:
@@ -257,25 +310,21 @@ def _note_outside_calls(shared: Shared) -> None:
     note_strangers(application, shared.result, _REMEDY)
 
 
-def _job_count(options: Options, described: object, *, is_recorded: bool) -> int:
+def _job_count(options: Options, system: object, *, is_recorded: bool) -> int:
     count = count_jobs(options.jobs)
-    why_one = (
-        "a recording fits only the cluster on which it was made"
-        if is_recorded
-        else why_one_cluster(described)
-    )
+    if is_recorded:
+        why_one = "a recording fits only the cluster on which it was made"
+    else:
+        why_one = why_one_cluster(system)
     if why_one and count > 1:
         print(f"jobs={options.jobs!r} has no effect: {why_one}")
     return 1 if why_one or options.trial else count
 
 
 def _search(
-    shared: Shared,
-    cases: Sequence[Case] | Recorder,
-    sizes: Sequence[int],
-    job_count: int,
-    work: _Work,
+    shared: Shared, cases: Sequence[Case] | Recorder, case_sizes: Sequence[int], job_count: int, work: _Work
 ) -> None:
+    """Make the trials of all cases, and then of those that app.toml has not asked for."""
     application = shared.application
     result = shared.result
     if callable(cases):
@@ -283,59 +332,78 @@ def _search(
         shared.progress.doing("recording")
         with timed("recording"):
             cases = cases(app, application.stores, result.account)
+
     work.unasked = _unasked_search(shared, cases)
-    cases = [case for case in cases if not case.declaration]
-    sources = work.sources = _sources(shared, [it for it in cases if len(it.actions) in sizes])
-    rehearsals = work.rehearsals = _rehearsals(shared, cases)
-    runners = [it.runner for it in sources]
-    with Jobs(runners).running(
-        1 if all(it.is_race for it in sources) else job_count, result.warnings
-    ) as jobs:
+    asked_cases = [case for case in cases if not case.declaration]
+    work.sources = _sources(shared, [case for case in asked_cases if len(case.actions) in case_sizes])
+    work.rehearsals = _rehearsals(shared, asked_cases)
+
+    # Jobs make only the trials of faults.
+    if all(source.is_race for source in work.sources):
+        job_count = 1
+    runners = [source.runner for source in work.sources]
+    with Jobs(runners).running(job_count, result.warnings) as jobs:
         application.running()
         start_s = time.monotonic() - shared.progress.limits.began_s
-        shared.team.begin([source.case for source in sources], shared.progress)
-        late_watch = LateWatch(shared, sources)
-        all_sources: list[Source] = [*rehearsals.values(), *sources]
+        shared.team.begin([source.case for source in work.sources], shared.progress)
+        late_watch = LateWatch(shared, work.sources)
         try:
-            search = TrialSearch(
-                all_sources,
-                result.seed,
-                shared.progress,
-                jobs,
-                has_time=late_watch.leaves_time,
-                # A race that is learned after a fault needs a restart first, to end the timers of that fault.
-                grouped=[source for source in sources if not source.is_race],
-            )
-            search.run()
-            late_watch.run()
-            was_cut_short = search.has_trials_left
-            if was_cut_short and late_watch.was_quiet:
-                # The watch may have left some of its time. Races can use that, since they need no watch.
-                search.resume([source for source in sources if source.is_race])
-            if was_cut_short and any(source.due() is not None for source in all_sources):
-                raise shared.progress.limits.time_is_up()
+            _run_trials(shared, work, jobs, late_watch)
         finally:
             shared.progress.limits.lift()
-            rehearsing_s = sum(rehearsal.needed_s for rehearsal in rehearsals.values())
-            own_sources = [source for source in sources if not source.is_taken]
-            _note_first_round(result, own_sources, start_s + rehearsing_s, shared.team.size())
-            for rehearsal in rehearsals.values():
-                result.first_round_done &= not rehearsal.owes_first_round
-                rehearsal.close()
-            if result.first_round_s and not result.first_round_done:
-                # The estimate lacks the time for the late watch, and must not name a limit that was too short.
-                limit_s = application.settings.options.time_limit_s or 0
-                result.first_round_s = max(result.first_round_s, 1.2 * limit_s)
-            for source in sources:
-                source.close()
+            _close_sources(shared, work, start_s)
             late_watch.close()
-            places = {it.title: place for place, it in enumerate(cases)}
-            result.cases.sort(key=lambda it: places[it.name])
+            index_of_case = {case.title: index for index, case in enumerate(asked_cases)}
+            result.cases.sort(key=lambda case: index_of_case[case.name])
             _note_stores(application, result)
+
     if work.unasked:
         _note_outside_calls(shared)
         work.unasked.run()
     result.finished = True
+
+
+def _run_trials(shared: Shared, work: _Work, jobs: Jobs, late_watch: LateWatch) -> None:
+    """Run the queue, and then the watch for late work. Raises Stopped if the time limit leaves trials out."""
+    all_sources: list[Source] = [*work.rehearsals.values(), *work.sources]
+    search = TrialSearch(
+        all_sources,
+        shared.result.seed,
+        shared.progress,
+        jobs,
+        has_time=late_watch.leaves_time,
+        # A race that is learned after a fault needs a restart first, to end the timers of that fault.
+        grouped=[source for source in work.sources if not source.is_race],
+    )
+    search.run()
+    late_watch.run()
+    if not search.has_trials_left:
+        return
+
+    if late_watch.was_quiet:
+        # The watch may have left some of its time. Races can use that, since they need no watch.
+        search.resume([source for source in work.sources if source.is_race])
+    if any(source.due() is not None for source in all_sources):
+        raise shared.progress.limits.time_is_up()
+
+
+def _close_sources(shared: Shared, work: _Work, start_s: float) -> None:
+    """Note how far the first round has got, and add each case to the result. start_s: how long the start took"""
+    result = shared.result
+    rehearsing_s = sum(rehearsal.needed_s for rehearsal in work.rehearsals.values())
+    own_sources = [source for source in work.sources if not source.is_taken]
+    _note_first_round(result, own_sources, start_s + rehearsing_s, shared.team.size())
+    for rehearsal in work.rehearsals.values():
+        if rehearsal.owes_first_round:
+            result.first_round_done = False
+        rehearsal.close()
+
+    if result.first_round_s and not result.first_round_done:
+        # The estimate lacks the time for the late watch, and must not name a limit that was too short.
+        limit_s = shared.application.settings.options.time_limit_s or 0
+        result.first_round_s = max(result.first_round_s, 1.2 * limit_s)
+    for source in work.sources:
+        source.close()
 
 
 def _unasked_search(shared: Shared, cases: Sequence[Case]) -> UnaskedSearch | None:
@@ -352,7 +420,7 @@ def _sources(shared: Shared, cases: Sequence[Case]) -> list[CaseSource]:
     account = shared.result.account
     options = shared.application.settings.options
     ours = []
-    for case in sorted(cases, key=lambda it: -len(it.actions)):
+    for case in sorted(cases, key=lambda case: -len(case.actions)):
         if len(case.actions) > 1 and not options.is_in_shard(case.title):
             account.leave_out(CASES, case.title, IN_ANOTHER_SHARD, Effect.NONE)
         else:
@@ -377,14 +445,19 @@ def _note_first_round(
     result: Judgement, sources: Sequence[CaseSource], start_s: float, team_size: int
 ) -> None:
     """Note whether the first round is done, and how long it takes. Cases that had no turn count as average ones."""
-    result.first_round_done = not any(it.first_round_left for it in sources)
-    if result.first_round_done and any(not it.is_race and not it.is_closed for it in sources):
+    result.first_round_done = not any(source.first_round_left for source in sources)
+    open_sources = [source for source in sources if not source.is_closed]
+    if result.first_round_done and any(not source.is_race for source in open_sources):
         result.note(_FIRST_ROUND)
-    begun = {it: it.needed_s for it in sources if it.needed_s}
-    if begun and (result.first_round_done or any(it.first_round_left and not it.is_closed for it in sources)):
+
+    needed_s = {source: source.needed_s for source in sources if source.needed_s}
+    # More time does not help a first round that lacks only the trials of cases that have given up.
+    can_be_done = result.first_round_done or any(source.first_round_left for source in open_sources)
+    if needed_s and can_be_done:
         # All searches of the team would share the cases that have had no turn.
-        usual_s = statistics.fmean(begun.values()) / team_size
-        result.first_round_s = start_s + sum(begun.get(it, usual_s) for it in sources if it.case.is_likely)
+        usual_s = statistics.fmean(needed_s.values()) / team_size
+        likely_sources = [source for source in sources if source.case.is_likely]
+        result.first_round_s = start_s + sum(needed_s.get(source, usual_s) for source in likely_sources)
 
 
 def _note_stores(application: Application, result: Judgement) -> None:

@@ -27,12 +27,13 @@ Shape = frozenset[tuple[str, str, str]]
 
 def shape_of(changes: State, rules: Rules, noise: Noise | None = None) -> Shape:
     """Return the kinds of these changes. Renewed times are left out, since two runs may fall into one second."""
-    return frozenset(
-        (it.table, it.kind, column)
-        for it in Comparison(rules, (), noise).view(changes)
-        if it.kind != "touch"
-        for column in ([path.split(".")[0] for path, _ in it.values] if it.kind == "update" else [""])
-    )
+    shape: set[tuple[str, str, str]] = set()
+    for fact in Comparison(rules, (), noise).view(changes):
+        if fact.kind == "update":
+            shape |= {(fact.table, fact.kind, path.partition(".")[0]) for path, _ in fact.values}
+        elif fact.kind != "touch":
+            shape.add((fact.table, fact.kind, ""))
+    return frozenset(shape)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +51,7 @@ class Probe:
 
 
 def probe(bench: Bench, action: Action, start: Snapshot | None) -> Probe:
+    """Run an action once from a state."""
     run = bench.run([action], start)
     return Probe(run.replies[0], run.state, shape_of(run.state, bench.rules), bench.stores.snapshot())
 
@@ -58,7 +60,8 @@ class Repeats:
     """The races that start after an action has run once or more often."""
 
     def __init__(self, action: Action, start: Snapshot | None = None) -> None:
-        self._action, self._start = action, start
+        self._action = action
+        self._start = start
         # All races of a command share the search for its limit. Its snapshots fit only the stores of one cluster.
         self._runs_by_stores: dict[Stores, list[Probe]] = {}
 
@@ -76,27 +79,33 @@ class Repeats:
         if not first.shape and first.reply.answer is not Answer.SUCCESS:
             symptom = answered(first.reply)
             raise LeftOut(f"it cannot be repeated: it {symptom}", symptom=symptom)
+
         second = probe(bench, self._action, first.end)
-        if not (first.shape and second.shape) or second.reply.answer not in (
-            Answer.SUCCESS,
-            first.reply.answer,
-        ):
+        both_change_data = first.shape and second.shape
+        is_accepted_again = second.reply.answer in (Answer.SUCCESS, first.reply.answer)
+        if not (both_change_data and is_accepted_again):
             raise LeftOut("a second run is refused, or changes nothing", Effect.NONE)
         return [first, second]
 
     def _until_limit(self, bench: Bench) -> list[Probe]:
         """Return the runs before the first that is refused or does less, as with a waiting list."""
-        first, usual = runs = self._twice(bench)
-        work = shape_of(usual.changes, bench.rules, bench.noise)
+        runs = self._twice(bench)
+        first, usual = runs
+        usual_work = shape_of(usual.changes, bench.rules, bench.noise)
         while len(runs) < MOST_RUNS:
             run = probe(bench, self._action, runs[-1].end)
-            if run.reply.status != usual.reply.status or not run.shape >= work:
-                if (control := probe(bench, self._action, self._start).reply).status != first.reply.status:
-                    symptom = answered(control)
-                    raise LeftOut(f"it cannot be replayed: it {symptom}, also after a reset", symptom=symptom)
+            if run.reply.status != usual.reply.status or not run.shape >= usual_work:
+                self._expect_replayable(bench, first)
                 break
             runs.append(run)
         return runs
+
+    def _expect_replayable(self, bench: Bench, first: Probe) -> None:
+        """Raise LeftOut if the action also fails after a reset, since it has then met no limit in the data."""
+        control = probe(bench, self._action, self._start)
+        if control.reply.status != first.reply.status:
+            symptom = answered(control.reply)
+            raise LeftOut(f"it cannot be replayed: it {symptom}, also after a reset", symptom=symptom)
 
     def _after_one(self, race: Case, bench: Bench) -> Case:
         return replace(race, start=self._twice(bench)[0].end)
@@ -127,28 +136,41 @@ def of_commands(
 
     extend: adds further cases, before the names choose among them
     """
-
-    def likeness(one: Action, other: Action) -> float:
-        return -1 if one == other else SequenceMatcher(None, commands[one], commands[other]).ratio()
-
-    partners, repeats = (
-        {it: max(commands, key=partial(likeness, it)) for it in commands},
-        {it: Repeats(it) for it in commands},
-    )
-    cases = [Case((it,)) for it in commands]
-    for a, b in (*((it, it) for it in commands), *itertools.permutations(commands, 2)):
-        # The user's order decides which command is A. Without names, one order stands for both.
-        if names or [*commands].index(a) <= [*commands].index(b):
-            race = Case((a, b), is_likely=a == b or partners[a] == b or partners[b] == a)
-            cases += [race, *repeats[a].variants(race)]
+    cases = [Case((action,)) for action in commands]
+    # The user's order decides which command is A. Without names, one order stands for both.
+    cases += _races(commands, in_both_orders=bool(names))
     cases = extend(cases)
+    if not names:
+        return cases
+
     for name in names:
         if not named(cases, [name]):
             raise PlanError(
                 f"{name}: expected a command of {path}, or two with + between them; there are:"
-                f" {', '.join(it.name for it in commands)}. To record a command, put it after `--`"
+                f" {', '.join(action.name for action in commands)}. To record a command, put it after `--`"
             )
-    return named(cases, names) if names else cases
+    return named(cases, names)
+
+
+def _races(commands: Mapping[Action, str], *, in_both_orders: bool) -> Iterator[Case]:
+    """Yield the race of each command with itself, and then with each other one. Each race comes with its variants."""
+
+    def likeness(one: Action, other: Action) -> float:
+        return -1 if one == other else SequenceMatcher(None, commands[one], commands[other]).ratio()
+
+    partners = {action: max(commands, key=partial(likeness, action)) for action in commands}
+    repeats = {action: Repeats(action) for action in commands}
+    pairs = [(action, action) for action in commands]
+    if in_both_orders:
+        pairs += itertools.permutations(commands, 2)
+    else:
+        pairs += itertools.combinations(commands, 2)
+
+    for first, second in pairs:
+        is_likely = first == second or partners[first] == second or partners[second] == first
+        race = Case((first, second), is_likely=is_likely)
+        yield race
+        yield from repeats[first].variants(race)
 
 
 def named(cases: Sequence[Case], names: Sequence[str]) -> list[Case]:
@@ -157,8 +179,10 @@ def named(cases: Sequence[Case], names: Sequence[str]) -> list[Case]:
     A user who gives the whole title of a case has asked for it, so it needs no declaration.
     """
     with_variants = not os.environ.get(TRIAL_VARIABLE)
-    return [
-        replace(it, is_likely=True, declaration="") if it.title in names else it
-        for it in cases
-        if it.title in names or (with_variants and it.name in names)
-    ]
+    chosen = []
+    for case in cases:
+        if case.title in names:
+            chosen.append(replace(case, is_likely=True, declaration=""))
+        elif with_variants and case.name in names:
+            chosen.append(case)
+    return chosen

@@ -14,7 +14,7 @@ from crosswind.applications.results.finding import Evidence, Finding, Part, Row,
 from crosswind.applications.stores import Difference
 from crosswind.reports.secrets import hide, hide_for_name
 
-_MOST_ROWS = 20
+_MAX_ROWS = 20
 
 
 def rows_of(found: Iterable[Difference]) -> list[Row]:
@@ -23,7 +23,7 @@ def rows_of(found: Iterable[Difference]) -> list[Row]:
     sentences = set()
     for difference in found:
         sentence = str(difference)
-        if len(rows) < _MOST_ROWS or sentence not in sentences:
+        if len(rows) < _MAX_ROWS or sentence not in sentences:
             rows.append(Row(sentence, *difference.rows()))
         sentences.add(sentence)
     return rows
@@ -34,21 +34,26 @@ def leading(match: Match, labels: Iterable[str]) -> list[Difference]:
 
     labels: the statements of the trial. A table that an earlier one names comes first, as a parent does
     """
-    names = dict.fromkeys(re.findall(r"\w+", " ".join(labels)))
-    places = {name: at for at, name in enumerate(names)}
-    return sorted(
-        match.suspects or match.differences,
-        key=lambda it: (not it.is_surplus, places.get(it.table.rpartition(".")[2], len(places))),
-    )
+    words_of_labels = dict.fromkeys(re.findall(r"\w+", " ".join(labels)))
+    first_mentions = {word: index for index, word in enumerate(words_of_labels)}
+
+    def order(difference: Difference) -> tuple[bool, int]:
+        table_without_schema = difference.table.rpartition(".")[2]
+        return not difference.is_surplus, first_mentions.get(table_without_schema, len(first_mentions))
+
+    return sorted(match.suspects or match.differences, key=order)
 
 
 def clause(found: Iterable[Difference]) -> str:
     """Describe the differences in a short phrase, such as "`charges` has the row twice"."""
-    firsts: dict[str, Difference] = {}
-    for it in found:
-        firsts.setdefault(it.table, it)
-    texts = [*map(str, firsts.values())]
-    return f"{texts[0]}, {texts[1]}, and {len(texts) - 2} more differ" if texts[2:] else " and ".join(texts)
+    first_of_table: dict[str, Difference] = {}
+    for difference in found:
+        first_of_table.setdefault(difference.table, difference)
+
+    texts = [str(difference) for difference in first_of_table.values()]
+    if len(texts) <= 2:
+        return " and ".join(texts)
+    return f"{texts[0]}, {texts[1]}, and {len(texts) - 2} more differ"
 
 
 def finding_of(
@@ -61,31 +66,47 @@ def finding_of(
     *,
     replies: Iterable[Reply] = (),
 ) -> Finding:
-    """Return a finding with all the differences of `match`. first: those that name it. replies: those of a race"""
-    has_failed = rule in (Rule.ATOMIC, Rule.REFUSED) or any(
-        reply.answer is not Answer.SUCCESS for reply in replies
-    )
-    groups: dict[tuple[str, str, tuple[str, ...]], list[Difference]] = defaultdict(list)
-    for it in dict.fromkeys([*first, *match.differences]):
-        columns = filter(None, [call_of(it.fact), *it.baseline_columns])
-        groups[it.table, it.effect, tuple(columns)].append(it)
-    finding = Finding(rule, case.name, sentence, [*dict.fromkeys(it.table for it in first)], kind)
-    finding.parts = [
-        Part(
+    """Return a finding with all the differences of `match`.
+
+    first:   the differences that name it
+    replies: those of a race
+    """
+    tables = list(dict.fromkeys(difference.table for difference in first))
+    finding = Finding(rule, case.name, sentence, tables, kind)
+
+    has_failed_reply = any(reply.answer is not Answer.SUCCESS for reply in replies)
+    after_failure = rule in (Rule.ATOMIC, Rule.REFUSED) or has_failed_reply
+    finding.parts = []
+    for (table, effect, columns), group in _grouped([*first, *match.differences]).items():
+        example = group[0]
+        guess = None if example in match.doubted else match.differences[example]
+        part = Part(
             finding.name_in(table),
             f"{hide_for_name(table)}:{effect}",
-            hide(str(some[0])),
+            hide(str(example)),
             columns,
-            None if some[0] in match.doubted else match.differences[some[0]],
-            tuple(rows_of(some)),
-            evidence=_evidence(some, after_failure=has_failed),
+            guess,
+            tuple(rows_of(group)),
+            evidence=_evidence(group, after_failure=after_failure),
         )
-        for (table, effect, columns), some in groups.items()
-    ]
-    finding.rows = [it.rows[0] for it in finding.parts]
-    finding.rows += [row for it in finding.parts for row in it.rows[1:]][:_MOST_ROWS]
+        finding.parts.append(part)
+
+    # Each part shows its first row, however many there are.
+    first_rows = [part.rows[0] for part in finding.parts]
+    further_rows = [row for part in finding.parts for row in part.rows[1:]]
+    finding.rows = first_rows + further_rows[:_MAX_ROWS]
     finding.aliases = aliases(finding, case)
     return finding
+
+
+def _grouped(found: Iterable[Difference]) -> dict[tuple[str, str, tuple[str, ...]], list[Difference]]:
+    """Group differences by their table, their effect and their columns, as a baseline does."""
+    groups = defaultdict(list)
+    for difference in dict.fromkeys(found):
+        # The route of a call to a stub counts as its first column.
+        columns = tuple(filter(None, [call_of(difference.fact), *difference.baseline_columns]))
+        groups[difference.table, difference.effect, columns].append(difference)
+    return groups
 
 
 def _evidence(differences: list[Difference], *, after_failure: bool) -> Evidence:
@@ -105,9 +126,12 @@ def _evidence(differences: list[Difference], *, after_failure: bool) -> Evidence
 
 def aliases(finding: Finding, case: Case) -> list[str]:
     """Return the names of a finding under all names that its actions have had, in either order."""
-    spellings = product(*((it.name, *it.former_names) for it in case.actions))
-    subjects = sorted({"+".join(names) for it in spellings for names in (it, it[::-1])})
+    names_of_actions = [(action.name, *action.former_names) for action in case.actions]
+    subjects = set()
+    for names in product(*names_of_actions):
+        subjects.add("+".join(names))
+        subjects.add("+".join(reversed(names)))
     return [
         ":".join(filter(None, (finding.rule, subject, table, finding.kind)))
-        for subject, table in product(subjects, finding.tables or [""])
+        for subject, table in product(sorted(subjects), finding.tables or [""])
     ]

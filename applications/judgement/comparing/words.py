@@ -1,6 +1,7 @@
 """Guesses from English words why a difference may be harmless.
 
-A guess only moves a difference from the findings to those to review. With a baseline, both groups fail alike.
+A guess moves a difference from the findings to those to review, and these do not fail a search. So a name can decide
+the exit code. With a baseline, both groups fail alike.
 """
 
 from __future__ import annotations
@@ -40,57 +41,94 @@ _FAILURE = _words(
 )
 _KEY = re.compile(r"idempot|dedup|(?<!\.x)-request-id", re.IGNORECASE)
 _FLAG = re.compile(r"delet|remov|activ|enabled|subscribed|visible|hidden|stat(us|e)|^is_", re.IGNORECASE)
+_EMPTY_FIELD = re.compile(r'"\w+"\s*:\s*(null|\[\]|\{\}|"")')
 _DELETES = _words(r"(delete|remove|destroy|discard|log_?out|unsubscribe)\w*")
 UNDOES = _words(r"refunds?|void|cancel\w*|revers\w*|rollback|release")
 
 
 def is_bookkeeping(fact: Fact) -> bool:
+    """Tell whether a change looks like a counter, a log, a session or a rate limit, and not like a request's work."""
     only_counts = fact.kind == "update" and all(_ATTEMPTS.search(path) for path, _ in fact.values)
-    return (
-        only_counts
-        or _is_by_product(fact)
-        or _is_log(fact)
-        or _is_session(fact)
-        or bool(_LIMITS.search(fact.table))
-    )
+    is_rate_limit = bool(_LIMITS.search(fact.table))
+    return only_counts or is_rate_limit or _is_by_product(fact) or _is_log(fact) or _is_session(fact)
 
 
 def guess(difference: Difference, columns: Sequence[str], *, has_other_work: bool, in_race: bool) -> str:
-    """Return why a difference may be harmless, or "". columns: those that differ, without renewed times"""
-    fact, wanted = difference.fact, dict(difference.wanted.values) if difference.wanted else {}
-    values, is_surplus = dict(fact.values), difference.is_surplus
-    others = [
-        it for it in columns if not (_LAST_USE.search(it) and "<time>" in (values.get(it), wanted.get(it)))
-    ]
-    is_raced = in_race and fact.kind == "insert" and bool(difference.got)
-    olds = {it for it in values if it.startswith("old") and f"new{it[3:]}" in values}
-    news = {it for it in columns if _NEW_STATUS.fullmatch(it) and wanted.get(it) is None}
-    guesses: dict[str, object] = {
-        "it looks like a session": _is_session(fact),
-        "it looks like the time of a last use": columns and not others,
-        "using up one token may void the next": in_race and difference.paths and uses_up_token(fact),
+    """Return why a difference may be harmless, or "".
+
+    columns:        those that differ, without renewed times
+    has_other_work: whether the request does more than bookkeeping. If not, a log or a counter is its very work
+    """
+    other_columns = [column for column in columns if not _is_time_of_last_use(difference, column)]
+    if _is_session(difference.fact):
+        return "it looks like a session"
+    if columns and not other_columns:
+        return "it looks like the time of a last use"
+    if in_race and difference.paths and uses_up_token(difference.fact):
+        return "using up one token may void the next"
+    if not has_other_work:
+        return ""
+
+    text = _guess_bookkeeping(difference, columns, in_race=in_race)
+    if not text and other_columns and all(map(_ATTEMPTS.search, other_columns)):
+        return "it looks like a count of attempts"
+    return text
+
+
+def _guess_bookkeeping(difference: Difference, columns: Sequence[str], *, in_race: bool) -> str:
+    fact = difference.fact
+    is_raced_insert = in_race and fact.kind == "insert" and bool(difference.got)
+    if _is_by_product(fact):
+        return "it looks like a log, a cache or a temporary file"
+    if _LIMITS.search(fact.table) and (fact.change.expires or "bucket" in fact.table):
+        return "it looks like a rate limit"
+    if (difference.is_surplus or is_raced_insert) and _is_log(fact):
+        return "it looks like a log, which tells of each attempt"
+    if is_raced_insert and _records_a_change(difference, columns):
+        return "both requests may only have recorded the same change"
+    if _is_failed_attempt(difference):
+        return "the row looks like a failed attempt"
+    return ""
+
+
+def _wanted_values(difference: Difference) -> dict[str, str | None]:
+    return dict(difference.wanted.values) if difference.wanted else {}
+
+
+def _is_time_of_last_use(difference: Difference, column: str) -> bool:
+    both_values = dict(difference.fact.values).get(column), _wanted_values(difference).get(column)
+    return bool(_LAST_USE.search(column)) and "<time>" in both_values
+
+
+def _records_a_change(difference: Difference, columns: Sequence[str]) -> bool:
+    """Tell whether a row differs only in columns such as `old_value` and `new_status`, and in the text about them."""
+    values = dict(difference.fact.values)
+    wanted = _wanted_values(difference)
+    old_columns = {
+        column
+        for column in values
+        if column.startswith("old") and f"new{column.removeprefix('old')}" in values
     }
-    if has_other_work:
-        guesses |= {
-            "it looks like a log, a cache or a temporary file": _is_by_product(fact),
-            "it looks like a rate limit": _LIMITS.search(fact.table)
-            and (fact.change.expires or "bucket" in fact.table),
-            "it looks like a log, which tells of each attempt": (is_surplus or is_raced) and _is_log(fact),
-            "both requests may only have recorded the same change": is_raced
-            and (olds or news)
-            and {*columns} <= {*olds, *news, "title", "summary", "message"},
-            "the row looks like a failed attempt": is_surplus
-            and not wanted
-            and any(_GIVEN_UP.fullmatch(it or "") for it in values.values()),
-            "it looks like a count of attempts": others and all(map(_ATTEMPTS.search, others)),
-        }
-    return next((text for text, holds in guesses.items() if holds), "")
+    new_columns = {
+        column for column in columns if _NEW_STATUS.fullmatch(column) and wanted.get(column) is None
+    }
+    if not (old_columns or new_columns):
+        return False
+    return set(columns) <= old_columns | new_columns | {"title", "summary", "message"}
+
+
+def _is_failed_attempt(difference: Difference) -> bool:
+    if not difference.is_surplus or _wanted_values(difference):
+        return False
+    return any(_GIVEN_UP.fullmatch(leaf or "") for leaf in dict(difference.fact.values).values())
 
 
 def shared_key(calls: Sequence[Change]) -> str:
     """Return the header or field that looks like an idempotency key and is the same in all these calls, or ""."""
-    shared = set.intersection(*({*leaves(it.new)} for it in calls))
-    return min((path.rpartition(".")[2] for path, leaf in shared if leaf and _KEY.search(path)), default="")
+    fields_of_calls = [set(leaves(call.new)) for call in calls]
+    shared_fields = set.intersection(*fields_of_calls)
+    keys = [path.rpartition(".")[2] for path, leaf in shared_fields if leaf and _KEY.search(path)]
+    return min(keys, default="")
 
 
 def uses_up_token(fact: Fact) -> bool:
@@ -102,19 +140,28 @@ def uses_up_token(fact: Fact) -> bool:
 
 def admits_failure(reply: Reply, usual: Reply) -> bool:
     """Tell whether a success has a word for failure that the usual reply lacks, as {"ok": false} does."""
-    texts = (re.sub(r'"\w+"\s*:\s*(null|\[\]|\{\}|"")', "", it.text) for it in (reply, usual))
-    now, before = ({*_FAILURE.findall(it)} for it in texts)
-    return reply.status != "202" and bool(now - before)
+    new_words = _failure_words(reply) - _failure_words(usual)
+    return reply.status != "202" and bool(new_words)
+
+
+def _failure_words(reply: Reply) -> set[str]:
+    # An empty field, such as "errors": [], admits nothing.
+    return set(_FAILURE.findall(_EMPTY_FIELD.sub("", reply.text)))
 
 
 def only_delete(requests: Sequence[str], facts: Sequence[Fact]) -> bool:
     """Tell whether all requests ask to delete something. Reducing a stock does not count."""
-    counts = [
-        it.values and all((leaf or "")[-1:].isdigit() and not _FLAG.search(path) for path, leaf in it.values)
-        for it in facts
-        if it.kind in ("update", "delete")
-    ]
-    return not (counts and all(counts)) and all(map(_DELETES.search, requests))
+    changed_rows = [fact for fact in facts if fact.kind in ("update", "delete")]
+    if changed_rows and all(map(_changes_only_numbers, changed_rows)):
+        return False
+    return all(map(_DELETES.search, requests))
+
+
+def _changes_only_numbers(fact: Fact) -> bool:
+    """Tell whether each value ends in a digit, and is no flag such as `is_deleted = 1`."""
+    if not fact.values:
+        return False
+    return all((leaf or "")[-1:].isdigit() and not _FLAG.search(path) for path, leaf in fact.values)
 
 
 def has_amount(fact: Fact) -> bool:

@@ -74,7 +74,7 @@ class LateWatch:
 
     @property
     def _trials(self) -> list[WatchedTrial]:
-        return [it for source in self._sources for it in source.watched_trials.values()]
+        return [trial for source in self._sources for trial in source.watched_trials.values()]
 
     @property
     def was_quiet(self) -> bool:
@@ -100,15 +100,15 @@ class LateWatch:
         if not trials:
             return 0.0
         likely, shared, keepers = self._grouped(trials)
-        alone = {*likely, *keepers} - set(shared)
+        alone = set(likely + keepers) - set(shared)
         # A watch alone needs a restart and a run without faults before its trial.
         preparation_s = self._application.cluster.start_s
-        needed_s = sum(preparation_s + 2 * it.made.trial.seconds + self._watch_s for it in alone)
+        needed_s = sum(preparation_s + 2 * trial.made.trial.seconds + self._watch_s for trial in alone)
         if shared:
-            needed_s += sum(it.made.trial.seconds for it in shared) + self._watch_s
+            needed_s += sum(trial.made.trial.seconds for trial in shared) + self._watch_s
             needed_s += preparation_s + _SHORT_CONTROL_S
         # The next trial may be as slow as any before it, and may then need a replay.
-        return needed_s + 2 * max((it.seconds for it in self._shared.result.trials), default=0.0)
+        return needed_s + 2 * max((trial.seconds for trial in self._shared.result.trials), default=0.0)
 
     def run(self) -> None:
         """Watch all trials that need it, and record their findings. Raises Stopped at a limit."""
@@ -125,8 +125,16 @@ class LateWatch:
 
     def close(self) -> None:
         """Say how long the search has watched, and enter a gap if that was not enough."""
+        self._note_watches()
+        for source in self._sources:
+            source.close_dismissed()
+            # The search for the lines of a finding repeats its trial, and only a late finding needs a watch for that.
+            late_points = {trial.point for trial in self._with_late_finding if trial.source is source}
+            source.runner.watched_alone &= late_points
+        self._note_unwatched()
+
+    def _note_watches(self) -> None:
         result = self._shared.result
-        setting = f"late_watch_s={self._watch_s:g}"
         watched = f"watched for late work{self._shared.team.place} for {self._watch_s:g} s (late_watch_s)"
         if self._alone_count:
             result.note(f"{watched} after {count(self._alone_count, 'trial')}, each alone")
@@ -135,12 +143,11 @@ class LateWatch:
                 f"{watched} after {count(self._shared_count, 'trial')} in a shared watch,"
                 " which misses a timer that a later request or a crash ends"
             )
-        for source in self._sources:
-            source.close_dismissed()
-            # The search for the lines of a finding repeats its trial, and only a late finding needs a watch for that.
-            source.runner.watched_alone &= {it.point for it in self._with_late_finding if it.source is source}
 
-        unwatched = [it for it in self._trials if it not in self._done]
+    def _note_unwatched(self) -> None:
+        result = self._shared.result
+        setting = f"late_watch_s={self._watch_s:g}"
+        unwatched = [trial for trial in self._trials if trial not in self._done]
         if not unwatched:
             return
         subject = f"late work after {count(len(unwatched), 'trial')}{self._shared.team.place}"
@@ -161,7 +168,7 @@ class LateWatch:
         result.account.leave_out(BLIND_SPOTS, subject, reason, effect)
 
     def _watch_all(self) -> None:
-        likely, shared, keepers = self._grouped([it for it in self._trials if it not in self._done])
+        likely, shared, keepers = self._grouped([trial for trial in self._trials if trial not in self._done])
         for trial in likely:
             self._watch_alone(trial)
         self._watch_together(shared)
@@ -169,38 +176,50 @@ class LateWatch:
             self._watch_alone(trial)
 
     def _grouped(self, trials: Sequence[WatchedTrial]) -> _Groups:
-        # A row that a request has left may be a timer's job, so each kind of such rows must stay for a whole watch.
-        # Jobs for different failed calls may share one table, so each failed call counts as a kind too.
-        failed = self._shared.result.failures
-        keepers = {
-            (it.source, it.leftovers, frozenset(it.hit_calls)): it
-            for it in trials
-            if it.leftovers and not any(it.made.trial is each for each in failed)
-        }
         likely = self._likely_to_have_timers(trials)
-        last = next((it for it in keepers.values() if not (it.kills or it in likely)), None)
+        keepers = self._keepers(trials)
+        shared = [trial for trial in trials if trial not in keepers and trial not in likely]
         # A crash ends the timers of earlier replays. Slow replays come early, so that few timers fire during one.
-        shared = sorted(
-            (it for it in trials if it not in keepers.values() and it not in likely),
-            key=lambda it: (not it.kills, -it.made.trial.seconds),
-        )
-        return _Groups(likely, [*shared, last] if last else shared, list(keepers.values()))
+        shared.sort(key=lambda trial: (not trial.kills, -trial.made.trial.seconds))
+
+        # No reset follows the last replay, so its rows stay through the shared watch. One keeper can use that.
+        last_keeper = next((trial for trial in keepers if not (trial.kills or trial in likely)), None)
+        if last_keeper:
+            shared.append(last_keeper)
+        return _Groups(likely, shared, keepers)
+
+    def _keepers(self, trials: Sequence[WatchedTrial]) -> list[WatchedTrial]:
+        """Return one trial for each kind of leftover rows. These may be a timer's job, so they need a whole watch."""
+        failures = self._shared.result.failures
+        keeper_of_kind: dict[object, WatchedTrial] = {}
+        for trial in trials:
+            has_failed = any(trial.made.trial is failure for failure in failures)
+            if trial.leftovers and not has_failed:
+                # Jobs for different failed calls may share one table, so each failed call counts as a kind too.
+                keeper_of_kind[trial.source, trial.leftovers, frozenset(trial.hit_calls)] = trial
+        return list(keeper_of_kind.values())
 
     def _likely_to_have_timers(self, trials: Sequence[WatchedTrial]) -> list[WatchedTrial]:
         """Return the trials with an unusual reply or a fault at a provider. Of equal ones, return the first."""
-        firsts: dict[object, WatchedTrial] = {}
+        providers = self._model.habits.layout.providers
+        first_of_kind: dict[object, WatchedTrial] = {}
         for trial in trials:
-            reply = trial.made.unusual_reply
-            if reply or any(it.target in self._model.habits.layout.providers for it in trial.point.faults):
-                # An application cannot tell a lost request from a lost reply, but the same timer harms only after one.
-                course = tuple(
-                    (it.target, it.label, bool(it.fault)) for it in trial.made.faulted if not it.routine
-                )
-                firsts.setdefault((trial.source, reply, trial.kills, course), trial)
-        return list(firsts.values())
+            unusual_reply = trial.made.unusual_reply
+            hits_provider = any(fault.target in providers for fault in trial.point.faults)
+            if not (unusual_reply or hits_provider):
+                continue
+            # An application cannot tell a lost request from a lost reply, but the same timer harms only after one.
+            course = tuple(
+                (message.target, message.label, bool(message.fault))
+                for message in trial.made.faulted
+                if not message.routine
+            )
+            first_of_kind.setdefault((trial.source, unusual_reply, trial.kills, course), trial)
+        return list(first_of_kind.values())
 
     def _watch_together(self, trials: Sequence[WatchedTrial]) -> None:
-        trials = [it for it in trials if it not in self._done]
+        """Replay trials, and let them share one watch. Those that could not be replayed get the next watch."""
+        trials = [trial for trial in trials if trial not in self._done]
         if len(trials) < 2:
             for trial in trials:
                 self._watch_alone(trial)
@@ -210,16 +229,11 @@ class LateWatch:
         replayed, work = self._replay(trials)
         if replayed:
             work += self._wait()
-        if self._model.without_routine(work):
-            self._is_explaining = True
-            watched_s = time.monotonic() - started_s
-            if not self._has_control:
-                self._learn_routine(_SHORT_CONTROL_S)
-            if self._model.without_routine(work):
-                self._run_control(watched_s)
-        if work := self._model.without_routine(work):
+        unexplained_work = self._after_controls(work, watched_s=time.monotonic() - started_s)
+
+        if unexplained_work:
             self._saw_late_work = True
-            self._find_cause(trials, work)
+            self._find_cause(trials, unexplained_work)
         elif replayed:
             self._finish(replayed)
             self._shared_count += len(replayed)
@@ -230,6 +244,16 @@ class LateWatch:
                 self._watch_alone(trial)
         self._is_explaining = False
 
+    def _after_controls(self, work: LateWork, watched_s: float) -> LateWork:
+        """Return the late work that does not also come without faults. Make the controls that this takes."""
+        if self._model.without_routine(work):
+            self._is_explaining = True
+            if not self._has_control:
+                self._learn_routine(_SHORT_CONTROL_S)
+            if self._model.without_routine(work):
+                self._run_control(watched_s)
+        return self._model.without_routine(work)
+
     def _replay(self, trials: Sequence[WatchedTrial]) -> tuple[list[WatchedTrial], LateWork]:
         """Replay trials without restarts. Return those whose timers still live, and the late work that came between."""
         replayed: list[WatchedTrial] = []
@@ -238,14 +262,15 @@ class LateWatch:
         for trial in trials:
             self._shared.progress.doing(f"replaying {trial.name}")
             app = self._application.running()
-            exits = len(app.restarts)
+            restart_count = len(app.restarts)
             for _ in range(_REPLAY_TRIES):
                 made = trial.source.runner.replay(trial.point, may_restart=not replayed)
                 if made.leftovers is not None:
                     break
             if not self._application.cluster.is_running:
                 return [], work
-            if len(app.restarts) > exits and not trial.kills:
+            # A program that has exited by itself has lost the timers of the earlier replays.
+            if len(app.restarts) > restart_count and not trial.kills:
                 replayed.clear()
             if made.leftovers is None:
                 continue
@@ -273,7 +298,10 @@ class LateWatch:
                 self._application.cluster.end()
             return LateWork(frozenset({("", "", "the end of a role")}))
         # A stub records each call as a change, so its calls tell nothing more.
-        calls = frozenset(call for call in seen.calls if habits.layout.stores.get(call[1]) != "stub")
+        stubs = {name for name, kind in habits.layout.stores.items() if kind == "stub"}
+        calls = frozenset(
+            (caller, server, name) for caller, server, name in seen.calls if server not in stubs
+        )
         changes = []
         for change in seen.changes:
             if any(_is_safe_repeat(change.fact.change, request) for request in pending):
@@ -295,25 +323,29 @@ class LateWatch:
     def _learn_routine(self, seconds: float) -> None:
         self._shared.progress.doing(f"watching for {seconds:.0f} s what happens without faults")
         self._restart(self._trials[0].source)
-        for source in dict.fromkeys(it.source for it in self._trials):
+        for source in dict.fromkeys(trial.source for trial in self._trials):
             expected = source.runner.expected
             self._application.run(good_run(expected, expected.case.actions))
         work = self._application.run(watch(self._model.habits, seconds))
         self._application.session.append(work)
-        for table in sorted({it.table for it in work.changes if not self._is_ignored(it)}):
+        for table in sorted({change.table for change in work.changes if not self._is_ignored(change)}):
             self._shared.result.note(
                 f"late changes of `{table}` that also come without faults are not judged"
             )
 
     def _find_cause(self, trials: Sequence[WatchedTrial], work: LateWork) -> None:
         """Watch the trials alone whose fault hit a server that got late work. Without any, halve the trials."""
-        servers = {server for _, server, _ in work.calls} | {
-            it.table.partition(":")[0] for it in work.changes
-        }
-        suspects = [it for it in trials if it.point.target in servers]
-        # Most faults hit a database, so that one of its calls must fit too.
+        busy_servers = {server for _, server, _ in work.calls}
+        busy_servers |= {change.table.partition(":")[0] for change in work.changes}
         providers = self._model.habits.layout.providers
-        suspects = [it for it in suspects if it.point.target in providers or it.hit_calls & work.calls]
+
+        def is_suspect(trial: WatchedTrial) -> bool:
+            if trial.point.target not in busy_servers:
+                return False
+            # Most faults hit a database, so that one of its calls must fit too.
+            return trial.point.target in providers or bool(trial.hit_calls & work.calls)
+
+        suspects = list(filter(is_suspect, trials))
         if not suspects:
             self._watch_together(trials[: len(trials) // 2])
             self._is_explaining = True
@@ -337,25 +369,39 @@ class LateWatch:
 
         if self._is_new(trial, made):
             self._is_explaining = True
-            self._run_control(self._watch_s)
-            if any(map(self._model.routine_changes.hides, source.runner.suspected)):
-                made = self._attempt(trial)
-        if self._is_new(trial, made):
-            made = confirm(made, lambda: self._attempt(trial), source.runner.fresh, self._shared.result)
+            made = self._confirmed(trial, made)
         if self._is_new(trial, made):
             self._saw_late_work = True
             self._with_late_finding.add(trial)
             source.replace_trial(made)
         # Late work that is harmless in its own trial still explains a failure of another one.
-        late_changes = source.runner.last.seen.late_changes if source.runner.last else ()
-        late_work = self._model.without_routine(LateWork(changes=tuple(late_changes)))
-        self._saw_late_work |= not all(map(self._is_ignored, late_work.changes))
+        if self._had_late_changes(source):
+            self._saw_late_work = True
+
         self._finish([trial])
         self._alone_count += 1
         self._is_explaining = was_explaining
-        if any(made.trial is it for it in self._shared.result.failures):
+        if any(made.trial is failure for failure in self._shared.result.failures):
             self._is_explaining = False
             self._leave_out_alike(trial)
+
+    def _confirmed(self, trial: WatchedTrial, made: Attempt) -> Attempt:
+        """Check a new difference against a control, and then by a repetition. Return the attempt that counts."""
+        runner = trial.source.runner
+        self._run_control(self._watch_s)
+        if any(map(self._model.routine_changes.hides, runner.suspected)):
+            made = self._attempt(trial)
+        if not self._is_new(trial, made):
+            return made
+        return confirm(made, lambda: self._attempt(trial), runner.fresh, self._shared.result)
+
+    def _had_late_changes(self, source: CaseSource) -> bool:
+        """Tell whether the last run of a case had late changes that are neither routine nor ignored."""
+        last_run = source.runner.last
+        if not last_run:
+            return False
+        late_work = self._model.without_routine(LateWork(changes=tuple(last_run.seen.late_changes)))
+        return not all(map(self._is_ignored, late_work.changes))
 
     def _attempt(self, trial: WatchedTrial) -> Attempt:
         self._shared.progress.doing(f"watching for {self._watch_s:g} s after {trial.name}")

@@ -21,6 +21,7 @@ from crosswind.applications.explore.search.queue import END_OF_FIRST_ROUND, MIDD
 from crosswind.applications.judgement.actions import Case, LeftOut, NotJudged, Postponed
 from crosswind.applications.judgement.comparing.messages import Call, calls_of
 from crosswind.applications.judgement.learning.controls import without_timers
+from crosswind.applications.judgement.model.expected import Expected
 from crosswind.applications.judgement.model.lessons import Confirmed, Step
 from crosswind.applications.judgement.rules.under_fault import repairable_tables
 from crosswind.applications.judgement.search.application import Application
@@ -32,7 +33,7 @@ from crosswind.applications.judgement.search.side_effects import Watch
 from crosswind.applications.judgement.search.team import Alone, Team
 from crosswind.applications.report import text
 from crosswind.applications.report.judgement_text import case_line, found_line
-from crosswind.applications.results.finding import Rule
+from crosswind.applications.results.finding import Finding, Rule
 from crosswind.applications.results.judgement import CaseResult, Judgement
 from crosswind.applications.results.result import (
     ASSUMPTIONS,
@@ -58,7 +59,8 @@ _AFTER_A_FINDING = 2
 # The same for a case that needs restarts. One of its trials takes as long as dozens of others.
 _WITH_RESTARTS = 3
 # For estimates: the trials of a case in the first round, and as how many trials its learning counts.
-_USUAL_TRIALS, _LEARNING_TRIALS = 4, 2
+_USUAL_TRIALS = 4
+_LEARNING_TRIALS = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,12 +103,12 @@ class WatchedTrial:
 
     @property
     def kills(self) -> bool:
-        return any(it.fault in ("crash", "restart") for it in self.point.faults)
+        return any(fault.fault in ("crash", "restart") for fault in self.point.faults)
 
     @property
     def hit_calls(self) -> set[Call]:
-        hit_exchanges = {it.exchange for it in self.made.faulted if it.fault}
-        return calls_of(it for it in self.made.faulted if it.exchange in hit_exchanges)
+        hit_exchanges = {message.exchange for message in self.made.faulted if message.fault}
+        return calls_of(message for message in self.made.faulted if message.exchange in hit_exchanges)
 
 
 class CaseSource:
@@ -122,9 +124,10 @@ class CaseSource:
         self.is_race = len(case.actions) > 1
         self._first_round_left = int(case.is_likely)
         self._first_round_s = 0.0
-        self.entry = CaseResult(case.title, [it.name for it in case.actions])
+        self.entry = CaseResult(case.title, [action.name for action in case.actions])
         self._source: FaultSource | RaceSource | None = None
-        self.is_closed = self._has_finding = False
+        self.is_closed = False
+        self._has_finding = False
         # Whether only a restart has brought the application back during one of its trials. That tends to recur.
         self._has_needed_restart = False
         self.watched_trials: dict[Point, WatchedTrial] = {}
@@ -144,27 +147,33 @@ class CaseSource:
     @property
     def needed_s(self) -> float:
         """Return the time that its first round has taken, with an estimate for the rest; 0 if it has had no turn."""
-        made = len(self._result.trials) if self._source else 0
-        left = self._first_round_left if made or self.is_closed else _USUAL_TRIALS
-        return self._first_round_s * (1 + left / (made + _LEARNING_TRIALS))
+        trials_left = self._first_round_left if self._trial_count or self.is_closed else _USUAL_TRIALS
+        return self._first_round_s * (1 + trials_left / (self._trial_count + _LEARNING_TRIALS))
+
+    @property
+    def _trial_count(self) -> int:
+        return len(self._result.trials) if self._source else 0
 
     def due(self) -> float | None:
+        """Return the round of its next trial, or None if it has none."""
         number = self._source.due() if self._source else Round.FIRST
         if number is None or self.is_closed or self.is_taken:
             return None
+
         delay = 0
         if self._has_finding:
             delay += _AFTER_A_FINDING
         if self._has_needed_restart or self._model.habits.needs_restart(self.case):
             delay += _WITH_RESTARTS
+
         if not self.case.is_likely:
             return number + delay + 1
         if number != Round.FIRST:
             return number + delay
         if delay:
             return END_OF_FIRST_ROUND
-        trial_count = len(self._result.trials) if self._source else 0
-        return Round.FIRST if self.is_race and trial_count < _OPENING_ORDERS else MIDDLE_OF_FIRST_ROUND
+        is_opening = self.is_race and self._trial_count < _OPENING_ORDERS
+        return Round.FIRST if is_opening else MIDDLE_OF_FIRST_ROUND
 
     def next(self) -> Plan | None:
         if not self._shared.team.claim(self.case):
@@ -176,46 +185,66 @@ class CaseSource:
         return self._application.renewing(self._source.next)
 
     def _begin(self) -> FaultSource | RaceSource:
-        shared, runner, title = self._shared, self.runner, self.case.title
-        whole, progress, options = shared.result, shared.progress, self._settings.options
-        progress.doing("learning what it does without faults")
+        """Learn the case, and return the source of its faults or its orders."""
+        shared = self._shared
+        shared.progress.doing("learning what it does without faults")
         try:
-            expected = runner.expected
+            expected = self.runner.expected
         finally:
             shared.note_side_effects(self.case.name)
+        self._note_work(expected)
+
+        self._result = self._new_result()
+        messages = [message for run in expected.alone for message in run.messages]
+        note_unseen(self.runner.cluster, self._result, messages)
+
+        options = self._settings.options
+        if not self.is_race:
+            planner = CasePlanner(self.runner, self._result, is_thinned=shared.is_thinned)
+            return FaultSource(
+                self.runner, planner, shared.selection, self._result, shared.progress, options, shared.costs
+            )
+        facts = [fact for run in expected.serial for fact in expected.comparison.view(run.state)]
+        return RaceSource(
+            self.runner,
+            self._result,
+            shared.progress,
+            options,
+            ends_at_failure=False,
+            has_files=any(fact.change.store in ("file", "sqlite") for fact in facts),
+            has_restarts=self._model.habits.needs_restart(self.case),
+        )
+
+    def _note_work(self, expected: Expected) -> None:
+        """Tell the result what the case changes without faults, and how long that takes."""
         self.entry.changes = expected.changes
         for run in expected.alone:
-            note_case(whole, self.case, run.messages, expected.comparison.view(run.state))
+            note_case(self._shared.result, self.case, run.messages, expected.comparison.view(run.state))
         # The search for a start may have chosen other examples than those of `self.case`.
-        self.entry.work_s = sum(
-            fmean(run.work_s for run in expected.runs_of([it])) for it in expected.case.actions
+        runs_of_actions = [expected.runs_of([action]) for action in expected.case.actions]
+        self.entry.work_s = sum(fmean(run.work_s for run in runs) for runs in runs_of_actions)
+
+    def _new_result(self) -> Exploration:
+        """Return an empty result for this case alone. `_merge` adds it to that of all cases."""
+        whole = self._shared.result
+        return Exploration(
+            whole.system,
+            self.case.title,
+            False,
+            self._shared.command(self.case),
+            seed=whole.seed,
+            allow_gaps=whole.allow_gaps,
+            allowed_links=whole.allowed_links,
+            blocking_links=whole.blocking_links,
         )
-        self._result = result = Exploration(
-            whole.system, title, False, shared.command(self.case), whole.seed, whole.allow_gaps,
-            allowed_links=whole.allowed_links, blocking_links=whole.blocking_links,
-        )  # fmt: skip
-        note_unseen(runner.cluster, result, [it for run in expected.alone for it in run.messages])
-        if self.is_race:
-            judged = (it.change for run in expected.serial for it in expected.comparison.view(run.state))
-            has_files = any(it.store in ("file", "sqlite") for it in judged)
-            return RaceSource(
-                runner,
-                result,
-                progress,
-                options,
-                ends_at_failure=False,
-                has_files=has_files,
-                has_restarts=self._model.habits.needs_restart(self.case),
-            )
-        planner = CasePlanner(runner, result, is_thinned=shared.is_thinned)
-        return FaultSource(runner, planner, shared.selection, result, progress, options, shared.costs)
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
         memory = self._model.habits.memory
         recovery_count = len(memory.recoveries)
         attempt = self._timed(partial(self._attempt, plan, made))
         new_cures = [memory.cures[symptom] for symptom in memory.recoveries[recovery_count:]]
-        self._has_needed_restart |= Step.RESTART in new_cures
+        if Step.RESTART in new_cures:
+            self._has_needed_restart = True
         return attempt
 
     def _attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
@@ -228,7 +257,7 @@ class CaseSource:
         finding = first.trial.finding
         if not (finding and first.may_be_disturbed) or finding.rule is Rule.ALIVE:
             return first
-        only_lacks_work = all(it.kind.endswith(":missing") for it in finding.parts)
+        only_lacks_work = all(part.kind.endswith(":missing") for part in finding.parts)
         if only_lacks_work or self._model.confirmed.issuperset(finding.names):
             return first
 
@@ -260,7 +289,9 @@ class CaseSource:
         """Record a failure that has shown only after the search, in place of its trial's first result."""
         trial = made.trial
         whole = self._shared.result
-        whole.trials[:] = [it for it in whole.trials if (it.case, it.name) != (self.case.title, trial.name)]
+        whole.trials[:] = [
+            other for other in whole.trials if (other.case, other.name) != (self.case.title, trial.name)
+        ]
         self._record(trial)
         if self._has(whole.failures):
             self.entry.validity = Validity.NO
@@ -271,8 +302,9 @@ class CaseSource:
         return self._timed(partial(self._confirm, plan, failed))
 
     def _timed(self, work: Callable[[], Attempt]) -> Attempt:
-        began_s, made = time.monotonic(), self._application.renewing(work)
-        self.entry.spent_s += time.monotonic() - began_s
+        started_s = time.monotonic()
+        made = self._application.renewing(work)
+        self.entry.spent_s += time.monotonic() - started_s
         return made
 
     def _confirm(self, plan: Plan, failed: Attempt) -> Attempt:
@@ -287,13 +319,8 @@ class CaseSource:
 
     def _repeat_for_repair(self, plan: Plan, failed: Attempt) -> Attempt | None:
         """Repeat a confirmed failure, and wait for a repair. Return that attempt if there was one, or else None."""
-        full_watch_s = self._settings.late_watch_s
         finding = failed.trial.finding
-        if not (finding and full_watch_s and failed.trial.outcome is Outcome.FAIL):
-            return None
-        if self.is_race or failed.was_watched or finding.rule is Rule.ALIVE or finding.gap:
-            return None
-        if not self._shared.result.would_fail(finding, self._settings.rules.known):
+        if not (finding and self._deserves_watch(failed, finding)):
             return None
         suspected = self.runner.suspected
         final_tables = {difference.table for difference in suspected} - repairable_tables(suspected)
@@ -301,12 +328,8 @@ class CaseSource:
         if not tables:
             return None
 
-        # The watch ends before the time limit, because a failure that the limit interrupts counts as not confirmed.
-        needed_s = self._application.cluster.start_s + 2 * failed.trial.seconds
-        watch_s = max(0.0, min(full_watch_s, self._shared.progress.limits.left_s - needed_s))
-        if self._settings.expects_slow_repairs:
-            # The user has said that a shorter watch proves nothing, so here the failure must stay unconfirmed.
-            watch_s = full_watch_s
+        full_watch_s = self._settings.late_watch_s
+        watch_s = self._repair_watch_s(failed.trial)
         if watch_s < full_watch_s:
             finding.hint = (
                 f"{finding.hint} The time limit left only {int(watch_s)} s of late_watch_s={full_watch_s:g}"
@@ -319,6 +342,23 @@ class CaseSource:
         self._application.run(without_timers(self.runner.expected))
         again = self.runner.examine(plan, tables, watch_s)
         return again if tables & self._model.repaired_tables(self.case.title) else None
+
+    def _deserves_watch(self, failed: Attempt, finding: Finding) -> bool:
+        """Tell whether a repair could still turn a finding that fails the search into a pass."""
+        if not self._settings.late_watch_s or failed.trial.outcome is not Outcome.FAIL:
+            return False
+        if self.is_race or failed.was_watched or finding.rule is Rule.ALIVE or finding.gap:
+            return False
+        return self._shared.result.would_fail(finding, self._settings.rules.known)
+
+    def _repair_watch_s(self, failed: Trial) -> float:
+        full_watch_s = self._settings.late_watch_s
+        if self._settings.expects_slow_repairs:
+            # The user has said that a shorter watch proves nothing, so here the failure must stay unconfirmed.
+            return full_watch_s
+        # The watch ends before the time limit, because a failure that the limit interrupts counts as not confirmed.
+        needed_s = self._application.cluster.start_s + 2 * failed.seconds
+        return max(0.0, min(full_watch_s, self._shared.progress.limits.left_s - needed_s))
 
     def symptoms(self, trial: Trial) -> set[object]:
         finding = trial.finding
@@ -347,14 +387,17 @@ class CaseSource:
         if trial.finding and trial.outcome is Outcome.FAIL:
             self._application.session.append(Confirmed(frozenset(trial.finding.names)))
             # With a baseline, the order must not depend on what has been accepted.
-            self._has_finding |= not rules.baseline and self._has(whole.failures)
+            if not rules.baseline and self._has(whole.failures):
+                self._has_finding = True
 
     def _has(self, trials: Sequence[Trial]) -> bool:
-        return any(it.case == self.case.title for it in trials)
+        return any(trial.case == self.case.title for trial in trials)
 
     @contextmanager
     def working(self) -> Iterator[None]:
-        began_s, self._shared.progress.case = time.monotonic(), self.case.title
+        """Count the time of some work on this case. End the case if that work shows that it cannot be judged."""
+        started_s = time.monotonic()
+        self._shared.progress.case = self.case.title
         try:
             yield
         except LeftOut as reason:
@@ -367,7 +410,7 @@ class CaseSource:
             self._give_up(str(error), Validity.UNKNOWN)
         finally:
             if self._first_round_left:
-                self._first_round_s += time.monotonic() - began_s
+                self._first_round_s += time.monotonic() - started_s
                 if self._source:
                     self._first_round_left = self._source.first_round_left
         if self._source and self._source.is_done:
@@ -380,16 +423,21 @@ class CaseSource:
             self._first_round_left = 0
 
     def _give_up(self, problem: str, validity: Validity) -> None:
-        self.entry.problem, self.entry.validity = problem.partition("\n")[0], validity
+        self.entry.problem = problem.partition("\n")[0]
+        self.entry.validity = validity
         if validity is Validity.VACUOUS:
             self._first_round_left = 0
         self.close()
 
     def close(self) -> None:
         """Add the account and the verdict of the case to the whole result, if the case was begun."""
-        was_closed, self.is_closed, whole = self.is_closed, True, self._shared.result
-        if was_closed or not (self._source or self.entry.problem):
+        if self.is_closed:
             return
+        self.is_closed = True
+        if not (self._source or self.entry.problem):
+            return
+
+        whole = self._shared.result
         whole.cases.append(self.entry)
         whole.account.tried(CASES, self.case.title)
         if self._source:
@@ -400,28 +448,43 @@ class CaseSource:
         self._shared.progress.add_to_log(case_line(self.entry))
 
     def _merge(self) -> None:
-        whole, result = self._shared.result, self._result
-        for it in result.account:
-            is_shared = it.unit == ASSUMPTIONS or it.case == it.reason
-            whole.account.enter(it if is_shared else replace(it, case=f"{self.case.title}: {it.case}"))
+        """Add the coverage of the case to that of all cases."""
+        whole = self._shared.result
+        for entry in self._result.account:
+            concerns_all_cases = entry.unit == ASSUMPTIONS or entry.case == entry.reason
+            if concerns_all_cases:
+                whole.account.enter(entry)
+            else:
+                whole.account.enter(replace(entry, case=f"{self.case.title}: {entry.case}"))
         for expected in self._model.learned[self.case.title]:
             note_unjudged(whole, expected, self._application.cluster.traffic.background)
-        whole.roles, whole.stopped = result.roles, whole.stopped or result.stopped
-        self.entry.trials = len(result.trials)
+
+        whole.roles = self._result.roles
+        whole.stopped = whole.stopped or self._result.stopped
+        self.entry.trials = len(self._result.trials)
 
     def _judge(self, *, is_cut_short: bool) -> None:
-        whole, result, entry = self._shared.result, self._result, self.entry
-        unit = ORDERS if self.is_race else PAIRS if result.account.count(PAIRS).tried else FAULTS
-        has_shown = result.failed or (result.overlapped if self.is_race else result.account.count(unit).tried)
+        """Give the case its verdict."""
+        whole = self._shared.result
+        result = self._result
+        entry = self.entry
+        if self.is_race:
+            unit = ORDERS
+            has_tested = bool(result.overlapped)
+            why_vacuous = f"the two runs of {entry.name} never overlapped"
+        else:
+            unit = PAIRS if result.account.count(PAIRS).tried else FAULTS
+            has_tested = bool(result.account.count(unit).tried)
+            why_vacuous = f"no fault was tried on {entry.name}"
+
         if self._has(whole.failures):
             entry.validity = Validity.NO
         elif self._has(whole.unconfirmed):
             entry.validity = Validity.UNKNOWN
-        elif has_shown:
+        elif result.failed or has_tested:
             entry.validity = result.account.validity(unit, allow_gaps=whole.allow_gaps)
         elif is_cut_short or (whole.shard and not result.trials):
             entry.validity = Validity.UNKNOWN
-        elif self.is_race:
-            entry.validity, entry.problem = Validity.VACUOUS, f"the two runs of {entry.name} never overlapped"
         else:
-            entry.validity, entry.problem = Validity.VACUOUS, f"no fault was tried on {entry.name}"
+            entry.validity = Validity.VACUOUS
+            entry.problem = why_vacuous
