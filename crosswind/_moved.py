@@ -207,6 +207,9 @@ MOVED = {
                 applications.results.judgement:case_line applications.results.judgement:found_line
                 applications.results.judgement:merged applications.results.judgement:summary
                 applications.results.judgement:full_summary applications.results.judgement:without_secrets""",
+            "applications.explore.faults.series": "applications.explore.faults.points:LAST_OF_SERIES",
+            "applications.explore.races.conflicts": "applications.explore.races.orders:only_in_first_run",
+            "checkers.formats.jepsen_columns": "checkers.formats.jepsen:TRANSACTION",
             "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
         }.items()
         for old in names.split()

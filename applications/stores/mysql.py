@@ -14,14 +14,24 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
 from typing import Any
-from zlib import crc32
 
 from crosswind.applications.stores import mysql_schema
 from crosswind.applications.stores.mysql_schema import SHARED_SCHEMAS
+from crosswind.applications.stores.mysql_tables import (
+    BATCH_ROWS,
+    EVENTS,
+    Column,
+    HexRow,
+    Table,
+    batches,
+    checksum_of,
+    quoted,
+    tracking_sql,
+    with_delta,
+)
 from crosswind.applications.stores.schema import Schema
 from crosswind.applications.stores.tracker import (
     LOCK_TIMEOUT_S,
@@ -35,14 +45,10 @@ from crosswind.applications.stores.tracker import (
     by_table,
     minus,
     paired,
-    readable,
 )
 from crosswind.system.libraries import library
 
 NO_DRIVER = "MySQL needs the driver of the extra `mysql`: pip install 'PyMySQL[rsa]'"
-# The values of a row or a key, in hexadecimal and with commas between them.
-_Row = bytes
-_NULL = b"-"
 
 _SESSION = """set time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0,
     innodb_lock_wait_timeout = 1, lock_wait_timeout = 1 /*M!100201 , check_constraint_checks = 0 */"""
@@ -53,133 +59,14 @@ _COUNTED = (*sorted(_DEFINING), "Com_create_trigger", "Com_drop_trigger")
 _COUNTERS = f"show global status where variable_name in {_COUNTED}"
 _RUNNING_DDL = """select 1 from information_schema.processlist
     where id <> connection_id() and info regexp '(truncate|alter|create|drop|rename)[[:space:]]'"""
-_BINARY = ("binary", "blob", "bit", "geom", "point", "linestring", "polygon", "vector")
-# These have the same short text in each session, so that a trigger can name a row by them.
-_LOCATING = ("int", "char", "binary", "decimal", "date", "enum", "uuid")
-_NUMBERS = ("tinyint", "smallint", "mediumint", "int", "bigint", "decimal")
 _LOCK_ERRORS = (1205, 1213, 3572)
 _CONNECTION_ERRORS = (2006, 2013)
 _PERMISSION_ERRORS = (1044, 1142, 1227, 1419)
 _STALE_SCHEMA_ERRORS = (1054, 1146, 1412)  # a column or a table has just changed
-_BATCH_ROWS = 500
-_EVENTS = ("insert", "update", "delete")
-_BUCKET_ROWS = 200
 _BUCKETS_AT_ONCE = 1000
-_STATEMENT_BYTES = 1 << 20
 _MAX_PACKET_BYTES = 1 << 30
 # Without the right to lock tables, the reset of a table without transactions needs a moment between two of its writes.
 _MAX_RESET_ATTEMPTS = 20
-
-
-@dataclass(frozen=True)
-class _Column:
-    name: str
-    kind: str
-    in_key: bool
-
-    @property
-    def is_binary(self) -> bool:
-        return any(word in self.kind for word in _BINARY)
-
-    def exact(self, prefix: str) -> str:
-        """Return an SQL expression for the column's exact value. A FLOAT read as text would be rounded."""
-        column = prefix + _quoted(self.name)
-        value = column + (" + 0e0" if self.kind == "float" else "")
-        value = f"cast({value} as binary)" if self.is_binary else f"convert({value} using utf8mb4)"
-        return f"if({column} <=> null, '-', hex({value}))"
-
-    def literal(self, value: bytes) -> str:
-        if value == _NULL:
-            return "null"
-        if self.kind in _NUMBERS:  # a text would be compared as a double
-            return bytes.fromhex(value.decode()).decode()
-        return f"_{'binary' if self.is_binary else 'utf8mb4'} x'{value.decode()}'"
-
-    def shown(self, value: bytes) -> str | None:
-        if value == _NULL:
-            return None
-        raw = bytes.fromhex(value.decode())
-        if self.kind == "bit":
-            return f"\\x{raw.hex()}"
-        return readable(raw) if self.is_binary else raw.decode(errors="replace")
-
-
-@dataclass
-class _Table:
-    """A tracked table. A row's locator is the values by which it is found: its primary key, if it has one.
-
-    log:        the table to which our triggers write, or "" if there is none that can be trusted
-    delta:      {locator: {row: the copies gained or lost since the snapshot}}
-    checksums:  {bucket: the checksum of its rows in the snapshot and the delta}
-    referenced: the columns whose changes the log marks as cascading
-    entries_read, cascades_read: how many entries of the log have been read, and how many of them may cascade
-    """
-
-    number: int
-    schema: str
-    name: str
-    label: str
-    columns: list[_Column]
-    is_innodb: bool
-    log: str = ""
-    size: int = 0
-    delta: dict[_Row, dict[_Row, int]] = field(default_factory=dict)
-    checksums: Counter[int] = field(default_factory=Counter)
-    referenced: Collection[str] = ()
-    entries_read: int = 0
-    cascades_read: int = 0
-
-    def __post_init__(self) -> None:
-        key_indices = [index for index, column in enumerate(self.columns) if column.in_key]
-        # The rows of a heap are stored in the order of their insertion.
-        self.is_heap = not (key_indices and self.is_innodb)
-        self._locator_indices = [
-            index
-            for index in key_indices or range(len(self.columns))
-            if any(word in self.columns[index].kind for word in _LOCATING)
-        ]
-        self.key = [self.columns[index] for index in self._locator_indices]
-        self.row_sql = _row_expression(self.columns)
-        self.locator_sql = _row_expression(self.key)
-
-    def locator(self, row: _Row) -> _Row:
-        values = row.split(b",")
-        return b",".join([values[index] for index in self._locator_indices])
-
-    def rewind_log(self) -> None:
-        self.entries_read = 0
-        self.cascades_read = 0
-
-    def decode(self, row: _Row) -> dict[str, str | None]:
-        values = row.split(b",")
-        return {column.name: column.shown(value) for column, value in zip(self.columns, values, strict=True)}
-
-    def bucket(self, locator: _Row) -> int:
-        return crc32(locator) % (1 + self.size // _BUCKET_ROWS)
-
-    @property
-    def bucket_sql(self) -> str:
-        return f"crc32({self.locator_sql}) % {1 + self.size // _BUCKET_ROWS}"
-
-    def around(self, rows: Collection[_Row]) -> str:
-        """Return a condition for all that a reset of these rows may write."""
-        if self.is_heap or not 0 < len(rows) <= _BATCH_ROWS:
-            return "true"
-        return self.where(set(map(self.locator, rows)))
-
-    def where(self, locators: Collection[_Row]) -> str:
-        """Return a condition for the rows with these locators. Its first parts can use an index; its last is exact."""
-        conditions = []
-        range_count = 1  # the combinations of values that the server has to look up
-        values_by_column = zip(*(locator.split(b",") for locator in locators), strict=True)
-        for column, values in zip(self.key, values_by_column, strict=False):
-            range_count *= len(set(values))
-            if _NULL not in values and range_count <= 10 * _BATCH_ROWS:
-                literals = ",".join(map(column.literal, set(values)))
-                conditions.append(f"{_quoted(column.name)} in ({literals})")
-        locator_literals = ",".join(repr(locator.decode()) for locator in locators)
-        conditions.append(f"{self.locator_sql} in ({locator_literals})")
-        return " and ".join(conditions)
 
 
 class MysqlServer:
@@ -196,8 +83,8 @@ class MysqlServer:
         self._connection: Any = None
         # With an empty name, SQLite uses a temporary file that is already unlinked.
         self._snapshot = sqlite3.connect("", check_same_thread=False)
-        self._seen_tables: dict[str, _Table] = {}  # all tables that were ever seen
-        self._tables: dict[str, _Table] = {}  # those that can be read now
+        self._seen_tables: dict[str, Table] = {}  # all tables that were ever seen
+        self._tables: dict[str, Table] = {}  # those that can be read now
         self._required: set[str] = set()  # those that existed at a reset, unlike an action's scratch table
         self._altered: set[str] = set()  # those whose columns have changed, or that were dropped
         self._rewritten: set[str] = set()  # those that a reset fills from the snapshot, whatever their size
@@ -226,12 +113,12 @@ class MysqlServer:
         try:
             for schema, trigger, _ in self._triggers:
                 if trigger.startswith("crosswind_"):
-                    self._sql(f"drop trigger {_quoted(schema, trigger)}")
+                    self._sql(f"drop trigger {quoted(schema, trigger)}")
             self._sql("drop database if exists crosswind; create database crosswind; use crosswind")
             for name, table in self._tables.items():
                 # A log is rolled back with its table only in InnoDB, and the schema `mysql` allows no triggers.
                 if table.is_innodb and table.schema != "mysql":
-                    self._sql(_tracking_sql(table, name))
+                    self._sql(tracking_sql(table, name))
                     table.log = f"crosswind.log{table.number}"
         except self._driver.MySQLError as error:
             # Without the right to create triggers, the tables have no logs, and checksums find their changes.
@@ -244,12 +131,12 @@ class MysqlServer:
     def _take_snapshot(self) -> None:
         """Copy all rows into the snapshot, and compute the checksums of their buckets."""
 
-        def entries(name: str, table: _Table) -> Iterator[tuple[int, int, _Row, _Row]]:
+        def entries(name: str, table: Table) -> Iterator[tuple[int, int, HexRow, HexRow]]:
             # Without an index, the rows come in the order in which they are stored.
             for row in self._rows(name, "use index ()"):
                 locator = table.locator(row)
                 bucket = table.bucket(locator)
-                table.checksums[bucket] += _checksum(row)
+                table.checksums[bucket] += checksum_of(row)
                 yield table.number, bucket, locator, row
 
         # The columns are the table's number, and the row's bucket, locator ("place") and values ("spelled").
@@ -294,18 +181,18 @@ class MysqlServer:
         table_filter = mysql_schema.table_filter(self._texts)
         tables = self._texts(f"""select table_schema, table_name, table_type, engine from information_schema.tables
             where {table_filter} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""")
-        columns: dict[tuple[str, str], list[_Column]] = defaultdict(list)
+        columns: dict[tuple[str, str], list[Column]] = defaultdict(list)
         for schema, table, name, kind, key in self._texts(
             f"""select table_schema, table_name, column_name, data_type, column_key from information_schema.columns
             where {table_filter} and extra not regexp '(VIRTUAL|STORED) GENERATED'
             order by ordinal_position"""
         ):
-            columns[schema, table].append(_Column(name, kind, key == "PRI"))
+            columns[schema, table].append(Column(name, kind, key == "PRI"))
 
         self._tables = {}
         has_several_schemas = len({schema for schema, _ in columns if schema not in SHARED_SCHEMAS}) > 1
         for schema, table, kind, engine in tables:
-            name = _quoted(schema, table)
+            name = quoted(schema, table)
             needs_schema = has_several_schemas or schema in SHARED_SCHEMAS
             label = self._prefix + (f"{schema}.{table}" if needs_schema else table)
             if kind == "SYSTEM VERSIONED":
@@ -315,7 +202,7 @@ class MysqlServer:
                 continue
             if name not in self._seen_tables:
                 number = len(self._seen_tables)
-                self._seen_tables[name] = _Table(
+                self._seen_tables[name] = Table(
                     number, schema, table, label, current_columns, engine == "InnoDB"
                 )
             # A table whose columns have once changed no longer fits the snapshot, and is not tracked again.
@@ -340,8 +227,8 @@ class MysqlServer:
                     = (k.table_schema, k.constraint_name, k.table_name)
             where concat(delete_rule, update_rule) regexp 'CASCADE|SET' and k.referenced_table_name is not null"""
         ):
-            parent_name = _quoted(parent_schema, parent_table)
-            self._children[parent_name].add(_quoted(schema, table))
+            parent_name = quoted(parent_schema, parent_table)
+            self._children[parent_name].add(quoted(schema, table))
             parent = self._tables.get(parent_name)
             if parent and column not in parent.referenced:
                 parent.referenced = [*parent.referenced, column]
@@ -354,10 +241,10 @@ class MysqlServer:
             where trigger_schema <> 'crosswind' and (trigger_schema, event_object_table) <> ('sys', 'sys_config')
             order by action_order"""
         )
-        present_triggers = {(_quoted(schema, table), trigger) for schema, trigger, table in self._triggers}
+        present_triggers = {(quoted(schema, table), trigger) for schema, trigger, table in self._triggers}
         for name, table in self._tables.items():
             if table.log and any(
-                (name, f"crosswind_{event}_{table.number}") not in present_triggers for event in _EVENTS
+                (name, f"crosswind_{event}_{table.number}") not in present_triggers for event in EVENTS
             ):
                 table.log = ""
                 self._remarks.slower(table.label, "was replaced or has lost its triggers")
@@ -415,7 +302,7 @@ class MysqlServer:
                 cascading_tables.append(name)
             if entry_count != table.entries_read:
                 # Without a usable key, each batch of logged rows would scan the table. One comparison is cheaper.
-                if entry_count > _BATCH_ROWS and table.is_heap:
+                if entry_count > BATCH_ROWS and table.is_heap:
                     suspects.add(name)
                 else:
                     self._load_logged_rows(name)
@@ -433,13 +320,13 @@ class MysqlServer:
     def _load_logged_rows(self, name: str) -> None:
         table = self._tables[name]
         logged_locators = {locator for (locator,) in self._sql(f"select place from {table.log}")}
-        for locators in _batches(logged_locators):
+        for locators in batches(logged_locators):
             self._load(name, table.where(locators), self._snapshot_rows_at(table, locators), locators)
 
     def _compare(self, names: Collection[str]) -> list[str]:
         """Read the buckets of these tables whose checksums differ from ours, and return the tables that had any."""
         tables = {name: self._tables[name] for name in names}
-        # The server computes each bucket's checksum as `_checksum` does. `_select` puts a number before these columns,
+        # The server computes a bucket's checksum as `checksum_of` does. `_select` puts a number before these columns,
         # so "group by 2" groups by the bucket.
         queries = {
             name: f"{table.bucket_sql}, sum(ifnull(crc32(crc32({table.row_sql})), 1)) from {name} group by 2"
@@ -465,7 +352,7 @@ class MysqlServer:
                 self._load(name, f"{table.bucket_sql} in ({','.join(map(str, buckets))})", old_rows, locators)
         return changed_tables
 
-    def _load(self, name: str, where: str, old_rows: Iterable[_Row], locators: Iterable[_Row]) -> None:
+    def _load(self, name: str, where: str, old_rows: Iterable[HexRow], locators: Iterable[HexRow]) -> None:
         """Read the part of a table that `where` selects, and update its delta and its checksums.
 
         old_rows: that part of the snapshot
@@ -478,14 +365,14 @@ class MysqlServer:
         # Take the old delta out of the checksums, and put the new one in.
         for locator in locators:
             for row, count in table.delta.pop(locator, {}).items():
-                table.checksums[table.bucket(locator)] -= count * _checksum(row)
+                table.checksums[table.bucket(locator)] -= count * checksum_of(row)
         for row, count in rows.items():
             if count:
                 locator = table.locator(row)
                 table.delta.setdefault(locator, {})[row] = count
-                table.checksums[table.bucket(locator)] += count * _checksum(row)
+                table.checksums[table.bucket(locator)] += count * checksum_of(row)
 
-    def _snapshot_rows(self, table: _Table, *part: object) -> list[_Row]:
+    def _snapshot_rows(self, table: Table, *part: object) -> list[HexRow]:
         """Return rows of the snapshot in their order.
 
         part: nothing for the whole table, a bucket, or a bucket and a locator
@@ -494,12 +381,12 @@ class MysqlServer:
         query = f"select spelled from copy where {where} order by rowid"
         return [row for (row,) in self._snapshot.execute(query, (table.number, *part))]
 
-    def _snapshot_rows_at(self, table: _Table, locators: Iterable[_Row]) -> list[_Row]:
+    def _snapshot_rows_at(self, table: Table, locators: Iterable[HexRow]) -> list[HexRow]:
         return [
             row for locator in locators for row in self._snapshot_rows(table, table.bucket(locator), locator)
         ]
 
-    def _rows(self, name: str, clause: str) -> Iterator[_Row]:
+    def _rows(self, name: str, clause: str) -> Iterator[HexRow]:
         """Yield rows of the server, without holding them all in memory."""
         table = self._tables[name]
         with self._connection.cursor(self._driver.cursors.SSCursor) as cursor:
@@ -616,7 +503,7 @@ class MysqlServer:
             self._compare([name])
         self._sql("unlock tables")
 
-    def _lock(self, target: Delta) -> dict[str, dict[_Row, int]]:
+    def _lock(self, target: Delta) -> dict[str, dict[HexRow, int]]:
         """Begin a transaction that locks the logs and the rows to reset. Return the rows to write, by table.
 
         The logs can be locked only once every transaction that has written has ended. So no such transaction can commit
@@ -662,11 +549,11 @@ class MysqlServer:
             if try_to_lock(row_selections):
                 return needed
 
-    def _rows_to_write(self, target: Delta, delta: Delta) -> dict[str, dict[_Row, int]]:
+    def _rows_to_write(self, target: Delta, delta: Delta) -> dict[str, dict[HexRow, int]]:
         """Return the rows to add and remove, for each table that a reset must write."""
         return {name: {} for name in self._unsorted & self._rewritten} | by_table(minus(target, delta))
 
-    def _write(self, name: str, needed: dict[_Row, int], delta: dict[_Row, int]) -> bool:
+    def _write(self, name: str, needed: dict[HexRow, int], delta: dict[HexRow, int]) -> bool:
         """Make a table differ from the snapshot by `delta`. Return whether all of it was written.
 
         needed: {a row: how many copies to add, or to remove if negative}. Every row that has the same locator as one of
@@ -674,7 +561,7 @@ class MysqlServer:
         """
         table = self._tables[name]
         locators = set(map(table.locator, needed))
-        rows = _applied(
+        rows = with_delta(
             self._snapshot_rows_at(table, locators),
             {row: count for row, count in delta.items() if table.locator(row) in locators},
         )
@@ -685,17 +572,17 @@ class MysqlServer:
 
         is_whole = name in self._rewritten or (name in self._unsorted and table.size <= SMALL_TABLE)
         if is_whole:
-            rows = _applied(self._snapshot_rows(table), delta)
+            rows = with_delta(self._snapshot_rows(table), delta)
             conditions = ["true"]
         else:
-            conditions = [table.where(batch) for batch in _batches(locators)]
+            conditions = [table.where(batch) for batch in batches(locators)]
         for condition in conditions:
             self._sql(f"delete from {name} where {condition}")
 
-        columns = ",".join(_quoted(column.name) for column in table.columns)
-        for batch in _batches(rows):
+        columns = ",".join(quoted(column.name) for column in table.columns)
+        for batch in batches(rows):
             values = "),(".join(
-                ",".join(map(_Column.literal, table.columns, row.split(b","))) for row in batch
+                ",".join(map(Column.literal, table.columns, row.split(b","))) for row in batch
             )
             self._sql(f"insert into {name} ({columns}) values ({values})")
         return is_whole
@@ -704,11 +591,11 @@ class MysqlServer:
     def _without_triggers(self, tables: Collection[str]) -> Iterator[None]:
         """Drop the application's triggers on `tables`, and recreate them after the block. MySQL cannot disable them."""
         for schema, trigger, table in self._triggers:
-            if _quoted(schema, table) in tables and not trigger.startswith("crosswind_"):
-                _, mode, statement, *_ = self._texts(f"show create trigger {_quoted(schema, trigger)}")[0]
-                self._sql(f"drop trigger {_quoted(schema, trigger)}")
+            if quoted(schema, table) in tables and not trigger.startswith("crosswind_"):
+                _, mode, statement, *_ = self._texts(f"show create trigger {quoted(schema, trigger)}")[0]
+                self._sql(f"drop trigger {quoted(schema, trigger)}")
                 self._dropped_triggers.append(
-                    [f"use {_quoted(schema)}; set sql_mode = '{mode}'", statement, _SESSION]
+                    [f"use {quoted(schema)}; set sql_mode = '{mode}'", statement, _SESSION]
                 )
         yield
         while self._dropped_triggers:  # after an error, the next attempt gets here
@@ -800,68 +687,3 @@ class MysqlServer:
     def close(self) -> None:
         self._disconnect()
         self._snapshot.close()
-
-
-def _tracking_sql(table: _Table, name: str) -> str:
-    """Return the SQL that creates a table's log and its triggers.
-
-    An entry of the log is (the row's locator, whether the change may cascade to other tables). An insert never
-    cascades, a delete always may, and an update may if it changes a column that a foreign key refers to.
-    """
-    old = _row_expression(table.key, "old.")
-    new = _row_expression(table.key, "new.")
-    log = f"crosswind.log{table.number}"
-    comparisons = [
-        f"cast(old.{column} as binary) <=> cast(new.{column} as binary)"
-        for column in map(_quoted, table.referenced)
-    ]
-    keeps_references = " and ".join(comparisons) or "true"
-    on_insert = f"({new}, 0)"
-    on_update = f"({old}, not ({keeps_references})), ({new}, 0)"
-    on_delete = f"({old}, 1)"
-    entries = on_insert, on_update, on_delete
-    return f"create table {log} (place longblob, cascades bool) engine InnoDB;" + ";".join(
-        f"""create trigger {_quoted(table.schema, f"crosswind_{event}_{table.number}")} after {event} on {name}
-        for each row insert into {log} values {values}"""
-        for event, values in zip(_EVENTS, entries, strict=True)
-    )
-
-
-def _row_expression(columns: Sequence[_Column], prefix: str = "") -> str:
-    """Return an SQL expression for the values of these columns as a `_Row`."""
-    return "concat(" + (", ',', ".join(column.exact(prefix) for column in columns) or "''") + ")"
-
-
-def _checksum(row: _Row) -> int:
-    """Return a row's share of a checksum. One CRC is linear, so equal changes of two rows would cancel too often."""
-    return crc32(b"%d" % crc32(row))
-
-
-def _applied(rows: Iterable[_Row], delta: dict[_Row, int]) -> list[_Row]:
-    """Return the rows that a delta leaves, in their order, and then those that it adds."""
-    pending = Counter(delta)
-    kept_rows = []
-    for row in rows:
-        if pending[row] < 0:
-            pending[row] += 1
-        else:
-            kept_rows.append(row)
-    return [*kept_rows, *pending.elements()]
-
-
-def _batches(rows: Iterable[_Row]) -> Iterator[list[_Row]]:
-    batch = list[_Row]()
-    size = 0
-    for row in rows:
-        if batch and (len(batch) == _BATCH_ROWS or size + len(row) > _STATEMENT_BYTES):
-            yield batch
-            batch = []
-            size = 0
-        batch.append(row)
-        size += len(row)
-    if batch:
-        yield batch
-
-
-def _quoted(*parts: str) -> str:
-    return ".".join("`" + part.replace("`", "``") + "`" for part in parts)

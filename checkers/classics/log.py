@@ -46,15 +46,23 @@ from typing import Any, NamedTuple
 from crosswind.checkers.classics.calls import identity, named, precedes
 from crosswind.checkers.classics.log_cycles import Polled, uncommitted_polls
 from crosswind.checkers.classics.log_groups import Groups
+from crosswind.checkers.classics.log_operations import (
+    RECORD_FUNCTIONS,
+    acknowledged_polls,
+    acknowledged_sends,
+    attempted_sends,
+    includes_poll,
+    poll_results,
+    polls_of,
+    start_offsets_of,
+)
 from crosswind.checkers.history import Call, History, HistoryError, Op, OperationError, order
-from crosswind.checkers.op import is_list
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count
 
 NAME = "log"
 _ASSIGNMENT_FUNCTIONS = ("assign", "subscribe")
 _IGNORED_FUNCTIONS = ("crash", "debug-topic-partitions")
-_RECORD_FUNCTIONS = ("send", "poll", "txn")
 
 
 def log(history: History, *, at_least_once: bool = False, competing_consumers: bool = False) -> Verdict:
@@ -78,7 +86,7 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
     anomalies = list(_read_polls(history, logs, groups, allows_repeats=allows_repeats))
     anomalies += uncommitted_polls(list(_committed_polls(history, logs)))
 
-    crashed_polls = [call for call in history.calls() if call.type == "info" and _includes_poll(call)]
+    crashed_polls = [call for call in history.calls() if call.type == "info" and includes_poll(call)]
     maybe_lost_count = 0
     for key_log in logs.values():
         losses, inconclusive_count = key_log.losses(has_crashed_polls=bool(crashed_polls))
@@ -456,7 +464,7 @@ def _polled_values(history: History) -> set[tuple[str, Hashable]]:
     """Return the key and the value's identity of every record that an acknowledged poll returned."""
     values = set()
     for call in history.calls():
-        for poll in _polls(call):
+        for poll in acknowledged_polls(call):
             for key, records in poll:
                 for _, value in records:
                     values.add((str(key), identity(value)))
@@ -496,7 +504,7 @@ def _read_polls(
                 subscribers.add(process)
             else:
                 subscribers.discard(process)
-            starts = _start_offsets(call.invoke)
+            starts = start_offsets_of(call.invoke)
             # A position is the offset that was polled last, so it is one below the offset that must come next.
             positions[process] = {key: (offset - 1, call.invoke) for key, offset in starts.items()}
             replayed_keys[process] = {key for key, offset in starts.items() if offset == 0}
@@ -505,13 +513,13 @@ def _read_polls(
             continue
 
         group = groups.of(process)
-        if call.invoke.f in _RECORD_FUNCTIONS and group is not None:
+        if call.invoke.f in RECORD_FUNCTIONS and group is not None:
             member_calls.append((group, call))
         # If subscribers compete for single records, each subscriber gets only some of the records, so gaps are normal.
         # If records may also be redelivered, an old record can arrive after a newer record.
         competes = groups.compete and process in subscribers
         in_order = not (competes and groups.may_redeliver)
-        for poll in _polls(call):
+        for poll in acknowledged_polls(call):
             if process in subscribers:
                 # A rebalance may have moved the subscriber since its last poll.
                 positions.pop(process, None)
@@ -538,7 +546,7 @@ def _note_member_calls(member_calls: list[tuple[str, Call]], logs: dict[str, _Lo
     for group, call in member_calls:
         outcome = _outcome(call, logs)
         if outcome != "fail":
-            groups.polled(group, call, _poll_results(call), is_certain=outcome == "ok")
+            groups.polled(group, call, poll_results(call), is_certain=outcome == "ok")
 
 
 def _committed_polls(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
@@ -553,11 +561,11 @@ def _committed_polls(history: History, logs: dict[str, _Log]) -> Iterator[Polled
     committed_indices = {call.invoke.index for call in senders.values()}
 
     for index, call in calls.items():
-        polls = list(_polls(call))
+        polls = list(acknowledged_polls(call))
         # A crashed call whose records are stored has committed, so its polls count too.
         if call.type == "info" and index in committed_indices and call.completion is not None:
             with suppress(HistoryError):  # A client that crashed need not record what it had polled.
-                polls = list(_polls_of(call.completion))
+                polls = list(polls_of(call.completion))
         for poll in polls:
             for key, records in poll:
                 for _, value in records:
@@ -566,19 +574,13 @@ def _committed_polls(history: History, logs: dict[str, _Log]) -> Iterator[Polled
                         yield Polled(sender, call, key, value)
 
 
-def _start_offsets(op: Op) -> dict[str, int]:
-    """Return the start offset for each key that an `assign` operation specifies; {} if it specifies none."""
-    offsets = op.value if op.f == "assign" and isinstance(op.value, dict) else {}
-    return {str(key): offset for key, offset in offsets.items() if type(offset) is int}
-
-
 def _outcome(call: Call, logs: dict[str, _Log]) -> str:
     """Return a call's outcome ("ok", "fail" or "info"), deducing it for a crashed call where possible.
 
     A crashed call committed if its records were polled. It did not commit if a consumer that started at offset 0
     passed their offsets without receiving them.
     """
-    sends = list(_attempted_sends(call)) if call.type == "info" else []
+    sends = list(attempted_sends(call)) if call.type == "info" else []
     if any(identity(value) in logs[str(key)].stored for key, value, _ in sends):
         return "ok"
     if any(offset is not None and offset <= logs[str(key)].replayed for key, _, offset in sends):
@@ -586,31 +588,10 @@ def _outcome(call: Call, logs: dict[str, _Log]) -> str:
     return call.type
 
 
-def _poll_results(call: Call) -> list[tuple[Any, list[tuple[int, Any]]]] | None:
-    """Return the (key, records) pairs of all polls in a call; None if the call crashed without recording them."""
-    if call.type == "ok":
-        return [answer for poll in _polls(call) for answer in poll]
-    if not _includes_poll(call):
-        return []
-    if call.completion is not None:
-        with suppress(HistoryError):
-            polls = list(_polls_of(call.completion))
-            requested_count = sum(name == "poll" for name, *_ in _micro_operations(call.invoke))
-            if len(polls) == requested_count:
-                return [answer for poll in polls for answer in poll]
-    return None
-
-
 def _describe_maybe_lost(record_count: int, crashed_polls: list[Call]) -> str:
     return (
         f"no poll returned {count(record_count, 'acknowledged record')}, though polls got further; a poll that crashed,"
         f" such as {named(crashed_polls[0].invoke)}, may have returned them, or they are lost"
-    )
-
-
-def _includes_poll(call: Call) -> bool:
-    return call.invoke.f in _RECORD_FUNCTIONS and any(
-        micro[0] == "poll" for micro in _micro_operations(call.invoke)
     )
 
 
@@ -621,13 +602,13 @@ def _read_sends(logs: dict[str, _Log], call: Call, polled_values: Collection[tup
     """
     if call.invoke.f in (*_ASSIGNMENT_FUNCTIONS, *_IGNORED_FUNCTIONS):
         return
-    if call.invoke.f not in _RECORD_FUNCTIONS:
-        supported = ", ".join((*_RECORD_FUNCTIONS, *_ASSIGNMENT_FUNCTIONS, *_IGNORED_FUNCTIONS))
+    if call.invoke.f not in RECORD_FUNCTIONS:
+        supported = ", ".join((*RECORD_FUNCTIONS, *_ASSIGNMENT_FUNCTIONS, *_IGNORED_FUNCTIONS))
         raise OperationError(
             call.invoke.index, f"{NAME} has no operation {call.invoke.f}; it supports {supported}"
         )
 
-    sends = list(_acknowledged_sends(call) if call.type == "ok" else _attempted_sends(call))
+    sends = list(acknowledged_sends(call) if call.type == "ok" else attempted_sends(call))
     if call.type == "info":
         # A call is a transaction: if one of its records was polled, all of them are stored.
         is_stored = any((str(key), identity(value)) in polled_values for key, value, _ in sends)
@@ -636,95 +617,3 @@ def _read_sends(logs: dict[str, _Log], call: Call, polled_values: Collection[tup
     for key, value, offset in sends:
         key_log = logs.setdefault(str(key), _Log(key))
         key_log.note_send(call, value, offset, is_stored=is_stored)
-
-
-def _acknowledged_sends(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
-    """Yield the key, value and offset of each record that an acknowledged call sent. Raises HistoryError."""
-    completion = call.completion
-    assert completion is not None  # The call is acknowledged.
-    # The completion must report only records that the invocation asked to send. Some clients, however, put the records
-    # only in the completion. Their invocation has no value, or a copy of the completion's value, so we skip the check.
-    invocation_has_records = call.invoke.value not in (None, completion.value)
-    requested_sends = None
-    if invocation_has_records:
-        requested_sends = [[key, value] for key, value, _ in _attempted_sends(call)]
-    for _, key, answer in _sends(completion):
-        if not (is_list(answer) and len(answer) == 2 and isinstance(answer[0], int | None)):
-            raise HistoryError(
-                f"op {completion.index}: a send returned {answer!r:.60}; expected [offset, value]"
-            )
-        offset, value = answer
-        if requested_sends is not None and [key, value] not in requested_sends:
-            raise HistoryError(
-                f"op {completion.index}: reports a send of {value!r:.60},"
-                f" but its invocation (op {call.invoke.index}) has no such send"
-            )
-        yield key, value, offset
-
-
-def _attempted_sends(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
-    """Yield the key, value and offset of each record that a call tried to send. Raises HistoryError.
-
-    The offset is None unless the call crashed after it had learned the offset.
-    """
-    # {(key, identity of the value): offset}. A crashed call may have recorded anything, so other values are ignored.
-    offsets = {}
-    if call.type == "info" and call.completion is not None and isinstance(call.completion.value, list):
-        for micro in call.completion.value:
-            if isinstance(micro, list) and len(micro) == 3 and _is_record(micro[2]):
-                _, key, (offset, value) = micro
-                offsets[str(key), identity(value)] = offset
-    for _, key, value in _sends(call.invoke):
-        yield key, value, offsets.get((str(key), identity(value)))
-
-
-def _sends(op: Op) -> list[list[Any]]:
-    sends = [micro for micro in _micro_operations(op) if micro[0] == "send"]
-    for micro in sends:
-        if len(micro) != 3:
-            raise _malformed(op, micro)
-    return sends
-
-
-def _polls(call: Call) -> Iterator[list[tuple[Any, list[tuple[int, Any]]]]]:
-    """Yield a list of (key, records) pairs for each poll in an acknowledged call. Raises HistoryError."""
-    if call.invoke.f in _RECORD_FUNCTIONS and call.completion is not None and call.type == "ok":
-        yield from _polls_of(call.completion)
-
-
-def _polls_of(completion: Op) -> Iterator[list[tuple[Any, list[tuple[int, Any]]]]]:
-    for micro in _micro_operations(completion):
-        if micro[0] == "poll" and len(micro) > 1 and micro[1] is not None:
-            if not isinstance(micro[1], dict):
-                raise _malformed(completion, micro)
-            yield [(key, _records(completion, records)) for key, records in micro[1].items()]
-
-
-def _records(op: Op, records: Any) -> list[tuple[int, Any]]:
-    if not is_list(records):
-        raise HistoryError(
-            f"op {op.index}: poll returned {records!r:.60}; expected a list of [offset, value]"
-        )
-    for record in records:
-        if not _is_record(record):
-            raise HistoryError(f"op {op.index}: poll returned {record!r:.60}; expected [offset, value]")
-    return [(offset, value) for offset, value in records]
-
-
-def _is_record(value: Any) -> bool:
-    """Return whether a value is [offset, value]."""
-    return is_list(value) and len(value) == 2 and isinstance(value[0], int)
-
-
-def _micro_operations(op: Op) -> list[list[Any]]:
-    micros = op.value
-    if is_list(micros) and all(is_list(micro) and micro and micro[0] in ("send", "poll") for micro in micros):
-        return list(micros)
-    raise _malformed(op, micros)
-
-
-def _malformed(op: Op, value: Any) -> HistoryError:
-    return HistoryError(
-        f'op {op.index}: {value!r:.60}; expected a list of ["send", key, value] and'
-        ' ["poll", {key: [[offset, value]]}]'
-    )

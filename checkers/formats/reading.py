@@ -18,7 +18,8 @@ from typing import Any, cast
 
 from crosswind.checkers.formats.bulk import collector_paused
 from crosswind.checkers.formats.edn import place
-from crosswind.checkers.formats.jepsen import Order, history_of_pieces, place_of_element, read_edn, read_json
+from crosswind.checkers.formats.jepsen import history_of_pieces, place_of_element, read_edn, read_json
+from crosswind.checkers.formats.jepsen_columns import Order
 from crosswind.checkers.formats.json_maps import array_op_maps, json_op_maps
 from crosswind.checkers.formats.json_text import content, loads
 from crosswind.checkers.formats.jsonl import read_pieces, read_text

@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 
 from crosswind.checkers.formats.call_records import is_call_record
 from crosswind.checkers.formats.edn import clipped, one_value
-from crosswind.checkers.formats.jepsen import Order, history_of
+from crosswind.checkers.formats.jepsen import history_of
+from crosswind.checkers.formats.jepsen_columns import Order
 from crosswind.checkers.formats.json_text import parse
 from crosswind.checkers.formats.spelling import fields_of, plain, uncapitalized
 from crosswind.checkers.formats.times import time_of

@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.formats.edn import Edn, clipped
-from crosswind.checkers.formats.jepsen import Order, history_of
+from crosswind.checkers.formats.jepsen import history_of
+from crosswind.checkers.formats.jepsen_columns import Order
 from crosswind.checkers.history import History, HistoryError
 
 _LOG_PREFIX = "INFO  jepsen.util - "

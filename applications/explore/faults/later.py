@@ -14,15 +14,9 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from crosswind.applications.explore.faults.points import (
-    IRREGULAR,
-    LAST_OF_SERIES,
-    Name,
-    Repeat,
-    Selection,
-    name_of,
-)
+from crosswind.applications.explore.faults.points import Selection
 from crosswind.applications.explore.faults.recovery import Call, calls_in
+from crosswind.applications.explore.faults.series import IRREGULAR, LAST_OF_SERIES, Name, Repeat, name_of
 from crosswind.applications.explore.profile.runs import call_counts, usual_calls
 from crosswind.applications.explore.running.attempt import Attempt
 from crosswind.applications.explore.running.runner import LATER_RUNS, FailsWithoutFault, Runner, later_runs

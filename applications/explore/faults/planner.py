@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from crosswind.applications.explore.faults.later import LaterExchanges
-from crosswind.applications.explore.faults.points import Name, Repeat, Selection
+from crosswind.applications.explore.faults.points import Selection
 from crosswind.applications.explore.faults.recovery import calls_in
+from crosswind.applications.explore.faults.series import Name, Repeat
 from crosswind.applications.explore.faults.source import Exchanges
 from crosswind.applications.explore.profile.runs import timers_in
 from crosswind.applications.explore.running.attempt import Attempt

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import IntEnum
 from random import Random
 
-from crosswind.applications.explore.faults.points import IRREGULAR, LAST_OF_SERIES, Name, Repeat, name_of
+from crosswind.applications.explore.faults.series import IRREGULAR, LAST_OF_SERIES, Name, Repeat, name_of
 from crosswind.applications.explore.profile.runs import polls_in
 from crosswind.applications.explore.running.cluster import Cluster
 from crosswind.applications.explore.search.queue import Round

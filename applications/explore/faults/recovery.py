@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from crosswind.applications.explore.faults.points import Name, name_of
+from crosswind.applications.explore.faults.series import Name, name_of
 from crosswind.applications.results.result import Message
 
 # Source, target and label of a request, or of a message that the server pushed.

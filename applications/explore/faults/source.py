@@ -16,9 +16,10 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-from crosswind.applications.explore.faults.points import Name, Repeat, Selection
+from crosswind.applications.explore.faults.points import Selection
 from crosswind.applications.explore.faults.priority import Costs, in_rounds, likeliest, with_ranks
 from crosswind.applications.explore.faults.recovery import RETRY, added_by_recovery, after_the_fault, reaction
+from crosswind.applications.explore.faults.series import Name, Repeat
 from crosswind.applications.explore.running.attempt import Attempt, Plan, TrialRunner, attempt
 from crosswind.applications.explore.search.assumed import LastRound
 from crosswind.applications.explore.search.confirm import confirm

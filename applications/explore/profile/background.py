@@ -10,8 +10,8 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from crosswind.applications.explore.faults.points import Name, name_of
 from crosswind.applications.explore.faults.recovery import Call, calls_in
+from crosswind.applications.explore.faults.series import Name, name_of
 from crosswind.applications.explore.profile.pollers import Pollers
 from crosswind.applications.explore.profile.runs import Statement, polls_in, statement_of
 from crosswind.applications.results.result import Message

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from crosswind.applications.explore.faults.points import Name, name_of
 from crosswind.applications.explore.faults.recovery import Call, calls_in
+from crosswind.applications.explore.faults.series import Name, name_of
 from crosswind.applications.results.result import Message
 
 # The role that sends a statement, and its text without values.

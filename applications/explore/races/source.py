@@ -8,16 +8,11 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 
-from crosswind.applications.explore.faults.points import ANY, Repeat, Selection
+from crosswind.applications.explore.faults.points import Selection
+from crosswind.applications.explore.faults.series import ANY, Repeat
 from crosswind.applications.explore.profile.slow_timers import may_have_timer
-from crosswind.applications.explore.races.orders import (
-    ALIKE,
-    FEW_SAMPLES,
-    SAMPLES,
-    Order,
-    Orders,
-    only_in_first_run,
-)
+from crosswind.applications.explore.races.conflicts import only_in_first_run
+from crosswind.applications.explore.races.orders import ALIKE, FEW_SAMPLES, SAMPLES, Order, Orders
 from crosswind.applications.explore.races.scenario import describe_order, single_trial
 from crosswind.applications.explore.races.timers import Timers
 from crosswind.applications.explore.running.attempt import Attempt, Plan, TrialRunner, attempt

@@ -8,8 +8,8 @@ import math
 import time
 from collections.abc import Callable, Collection, Iterator
 
-from crosswind.applications.explore.faults.points import Name, name_of
 from crosswind.applications.explore.faults.recovery import Call, calls_in
+from crosswind.applications.explore.faults.series import Name, name_of
 from crosswind.applications.explore.profile.background import IdleTraffic
 from crosswind.applications.explore.running.attempt import Attempt, Plan
 from crosswind.applications.explore.running.client_errors import reached_client

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from crosswind.applications.explore.faults.later import LaterExchanges
-from crosswind.applications.explore.faults.points import ANY, IRREGULAR, Repeat, Selection, name_of
+from crosswind.applications.explore.faults.points import Selection
 from crosswind.applications.explore.faults.recovery import calls_in
+from crosswind.applications.explore.faults.series import ANY, IRREGULAR, Repeat, name_of
 from crosswind.applications.explore.faults.source import Exchanges
 from crosswind.applications.explore.profile.runs import polls_in, statement_of, timer_replies, timers_in
 from crosswind.applications.explore.running.attempt import Attempt

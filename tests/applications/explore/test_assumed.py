@@ -15,7 +15,8 @@ from redis.retry import Retry
 
 import crosswind
 from crosswind.applications.explore.faults.later import LaterExchanges
-from crosswind.applications.explore.faults.points import LAST_OF_SERIES, Selection
+from crosswind.applications.explore.faults.points import Selection
+from crosswind.applications.explore.faults.series import LAST_OF_SERIES
 from crosswind.applications.explore.races.orders import Orders
 from crosswind.applications.explore.running.attempt import Attempt, Plan
 from crosswind.applications.explore.search import stopping

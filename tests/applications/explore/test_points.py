@@ -5,8 +5,9 @@ from dataclasses import replace
 from itertools import product
 from random import Random
 
-from crosswind.applications.explore.faults.points import AT_SIDES, Selection, name_of
+from crosswind.applications.explore.faults.points import AT_SIDES, Selection
 from crosswind.applications.explore.faults.recovery import added_by_recovery
+from crosswind.applications.explore.faults.series import name_of
 from crosswind.applications.results.result import FAULTS, PAIRS, Exploration, Message, Outcome, Point, Trial
 from crosswind.clusters.proxies.polls import Polls
 from crosswind.harness.scripted import AT_EXCHANGE
