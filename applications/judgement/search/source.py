@@ -133,6 +133,9 @@ class CaseSource:
         self.watched_trials: dict[Point, WatchedTrial] = {}
         # The failures that did not come back once the timers of other trials were ended.
         self._dismissed: list[tuple[Plan, Attempt]] = []
+        # The failure that it has seen but not yet recorded, and whether a repetition has confirmed that.
+        self._unrecorded: Attempt | None = None
+        self._is_confirmed = False
 
     @property
     def is_taken(self) -> bool:
@@ -254,6 +257,7 @@ class CaseSource:
         if made and made.trial.finding and self._model.repaired_tables(self.case.title):
             made = None
         first = self._source.attempt(plan, made)
+        self._note_seen(first)
         finding = first.trial.finding
         if not (finding and first.may_be_disturbed) or finding.rule is Rule.ALIVE:
             return first
@@ -265,7 +269,25 @@ class CaseSource:
         again = self._source.attempt(plan, None)
         if not again.trial.finding:
             self._dismissed.append((plan, first))
+        self._note_seen(again)
         return again
+
+    def _note_seen(self, made: Attempt, *, is_confirmed: bool = False) -> None:
+        has_failed = made.trial.outcome is Outcome.FAIL and not made.host_problem
+        self._unrecorded = made if has_failed else None
+        self._is_confirmed = is_confirmed
+
+    def _keep_unrecorded(self, problem: str) -> None:
+        """Record the failure that was being examined when the case had to end, so that it is not lost."""
+        made = self._unrecorded
+        if not made:
+            return
+        if self._is_confirmed:
+            made.trial.notes.append(f"it was not watched for a repair, since {problem}")
+        else:
+            made.trial.outcome = Outcome.FLAKY
+            made.trial.notes.append(f"not confirmed, since {problem}")
+        self.replace_trial(made)
 
     def settle_dismissed(self, *, is_explained: bool) -> None:
         """Drop the dismissed failures if late work explains them. Otherwise they may be rare bugs, so confirm them."""
@@ -309,10 +331,16 @@ class CaseSource:
 
     def _confirm(self, plan: Plan, failed: Attempt) -> Attempt:
         self._shared.progress.doing(plan.name, is_repetition=True)
+        self._note_seen(failed)
         made = self.runner.confirm(plan, failed, self._result)
+        # A watch for a repair restarts the application, after which the case may no longer work.
+        # If the user expects slow repairs, only that watch can confirm the failure.
+        self._note_seen(made, is_confirmed=not self._settings.expects_slow_repairs)
         # Each pass has found one more table that the application repairs.
         while repaired := self._repeat_for_repair(plan, made):
+            self._note_seen(repaired)
             made = self.runner.confirm(plan, repaired, self._result)
+            self._note_seen(made, is_confirmed=not self._settings.expects_slow_repairs)
         if self.is_race:  # its source has noted what the order could not hold
             made.trial.excused = list(dict.fromkeys([*made.trial.excused, *failed.trial.excused]))
         return made
@@ -378,6 +406,7 @@ class CaseSource:
     def _record(self, trial: Trial) -> None:
         rules = self._settings.rules
         whole = self._shared.result
+        self._unrecorded = None
         trial.case = self.case.title
         finding = whole.add(trial, text.command(self._result, trial), rules.known)
         news = found_line(finding) if finding else None
@@ -409,6 +438,7 @@ class CaseSource:
         except (StoreError, Crashed) as error:
             self._give_up(str(error), Validity.UNKNOWN)
         finally:
+            self._unrecorded = None
             if self._first_round_left:
                 self._first_round_s += time.monotonic() - started_s
                 if self._source:
@@ -417,6 +447,7 @@ class CaseSource:
             self.close()
 
     def _leave_out(self, reason: str, effect: Effect) -> None:
+        self._keep_unrecorded(reason)
         self.close()
         self._shared.result.account.leave_out(CASES, self.case.title, reason, effect)
         if effect is Effect.NONE:
@@ -424,6 +455,7 @@ class CaseSource:
 
     def _give_up(self, problem: str, validity: Validity) -> None:
         self.entry.problem = problem.partition("\n")[0]
+        self._keep_unrecorded(self.entry.problem)
         self.entry.validity = validity
         if validity is Validity.VACUOUS:
             self._first_round_left = 0
