@@ -261,12 +261,11 @@ def _end(shared: Shared, work: _Work, folder: Path | None) -> None:
 
 
 def _trials_to_locate(shared: Shared) -> list[Trial]:
-    """Return the first trial of each new finding."""
+    """Return the first trial of each new finding. The worst come first, since time is short and repetitions wear."""
     result = shared.result
     if not result.finished or shared.application.settings.rules.accept:
         return []
-    findings = [finding for finding in (*result.findings, *result.to_review) if not finding.is_known]
-    return [result.first_trial(finding) for finding in findings]
+    return [result.first_trial(finding) for finding in result.worst_first()]
 
 
 def _has_unraced_timers(shared: Shared, rehearsals: Collection[RehearsalSource]) -> bool:

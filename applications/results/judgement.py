@@ -226,6 +226,14 @@ class Judgement(Exploration):
         """Return the causes of some findings, the worst first."""
         return by_cause(findings, self.first_trial, self.ranking)
 
+    def worst_first(self) -> list[Finding]:
+        """Return the findings that are not known by their rank, and after them the differences to review."""
+        ordered: list[Finding] = []
+        for group in (self.findings, self.to_review):
+            new_findings = [finding for finding in group if not finding.is_known]
+            ordered += sorted(new_findings, key=lambda finding: self.ranking(finding).order)
+        return ordered
+
     def _reaches_fail_on(self, finding: Finding) -> bool:
         return self.fail_on is None or self.ranking(finding).rank.reaches(self.fail_on)
 

@@ -3,10 +3,12 @@
 import shlex
 import subprocess
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from crosswind.applications.judgement.actions import Action, Case
+from crosswind.applications.judgement.api import _trials_to_locate
 from crosswind.applications.judgement.search.case_facts import note_case
 from crosswind.applications.report.for_ci import for_ci
 from crosswind.applications.report.judgement_text import full_summary
@@ -19,6 +21,7 @@ from crosswind.applications.results.result import BLIND_SPOTS, Message, Outcome
 from crosswind.harness.errors import PlanError
 from crosswind.reports.account import Effect
 from tests.applications.judgement.test_judgement_baseline import explored
+from tests.applications.judgement.written import SETTINGS
 
 UPDATE = "UPDATE tickets SET status = ?"
 
@@ -246,3 +249,11 @@ def test_a_wrapped_command_still_has_its_arguments():
     command = "\n".join(lines).removeprefix("    Repeat: ")
     assert len(lines) > 2
     assert subprocess.check_output(["bash", "-c", command], text=True).splitlines() == arguments
+
+
+def test_the_highest_finding_gets_its_line_first():
+    to_review = finding_in("sessions", case="login", guess=Guess("it looks like a session", is_by_name=True))
+    result = explored(to_review, error_reply(), half_done(), lost_data())
+    shared = SimpleNamespace(result=result, application=SimpleNamespace(settings=SETTINGS))
+    tables = [trial.finding.tables for trial in _trials_to_locate(shared)]
+    assert tables == [["accounts"], ["comments"], ["error"], ["sessions"]]
