@@ -19,6 +19,7 @@ from crosswind.reports.statement import BEFORE_ARRIVAL, Statement
 # How many statements are shown: usually, and if the fault or the race itself needs more.
 _USUAL_SHOWN = 6
 _MAX_SHOWN = 8
+_MAX_WRITES = 50
 SQL = ("postgres", "mysql")
 _CHANGES = re.compile(r"(^|, )(INSERT|UPDATE|DELETE|MERGE|COPY|REPLACE|CALL)\b")
 _SENDS_JOB = re.compile(r"\b([LR]PUSH|XADD|H?PUB(LISH)?|ENQUEUE|PRODUCE)\b", re.IGNORECASE)
@@ -203,12 +204,15 @@ def conflict_in(trial: Trial, statements: Sequence[Statement]) -> Conflict | Non
     # The steps of a sequence that is spread over two instances do not overlap.
     if not trial.steps or (trial.finding and trial.finding.rule is Rule.INSTANCES):
         return None
-    # The search below is cubic, so it looks only at the first writes.
     writes = [
         (index, statement)
         for index, statement in enumerate(statements)
         if statement.writes and not _only_saves_session(trial, statement)
-    ][:50]
+    ]
+    wrong_data_writes = {index for index, write in writes if table_rank(trial, write) < 2}
+    # The search below is cubic, so it looks only at the first writes, and prefers those to the data that differs.
+    writes.sort(key=lambda write: write[0] not in wrong_data_writes)
+    writes = sorted(writes[:_MAX_WRITES], key=lambda write: write[0])
     # All times here are positions in `statements`. A write becomes visible to others at its commit.
     visible_at = {index: _visible_at(statements, index) for index, _ in writes}
 
@@ -221,6 +225,9 @@ def conflict_in(trial: Trial, statements: Sequence[Statement]) -> Conflict | Non
             if read.actor == missed_write.actor or not read.reads_what(missed_write):
                 continue
             for own_at, own_write in writes:
+                # Requests also race for caches and counters. That explains nothing if other data differs.
+                if wrong_data_writes and wrong_data_writes.isdisjoint((missed_at, own_at)):
+                    continue
                 if own_write.actor == read.actor and own_at > read_at and visible_at[own_at] > missed_at:
                     conflict = Conflict(read, missed_write, own_write)
                     rank = _conflict_rank(trial, conflict, read_at, last_write_at=max(own_at, missed_at))

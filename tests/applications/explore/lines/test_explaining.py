@@ -101,6 +101,26 @@ def test_the_race_of_a_session_explains_only_a_wrong_session(wrong_table, remedy
     assert remedies.cause_of(trial)[0] == remedy
 
 
+CACHE_RACE = [
+    "A SELECT value FROM objectcache",
+    "B SELECT value FROM objectcache",
+    "B UPDATE objectcache SET value = ?",
+    "A UPDATE objectcache SET value = ?",
+]
+
+
+def test_the_race_of_a_cache_does_not_explain_other_wrong_data():
+    trial = trial_of("serial", f"B {INSERT}", f"A {INSERT}", *CACHE_RACE)
+    assert excerpt.conflict_in(trial, excerpt.statements_of(trial)) is None
+    shown = [(statement.actor, statement.text) for statement in excerpt.excerpt_of(trial)]
+    assert shown[:2] == [("B", INSERT), ("A", INSERT)]
+
+
+def test_many_writes_to_a_cache_do_not_hide_the_stale_read_of_the_wrong_data():
+    trial = trial_of("serial", *CACHE_RACE * 26, f"A {READ}", f"B {INSERT}", f"A {INSERT}")
+    assert [statement.text for statement in excerpt.excerpt_of(trial)] == [READ, INSERT, INSERT]
+
+
 def race_with_duplicate_key(case="pay", outcome="duplicate key"):
     trial = trial_of("serial", f"A {READ}", f"B {READ}", f"B {INSERT}", f"A {INSERT}", case=case)
     trial.finding = Finding(Rule.SERIAL, case, "", ["error"], trials=["one"])
