@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from crosswind.applications.results.causes import Cause
 from crosswind.applications.results.finding import Finding, Part, Rule
@@ -27,6 +28,12 @@ def label(cause: Cause, result: Judgement) -> str:
 def overview(cause: Cause, result: Judgement) -> str:
     """Return a text such as "`orders` has the row twice, when POST /orders runs twice at once"."""
     return f"{'; '.join(differences(cause.findings, result))}, {_occasions(cause.findings, result)}"
+
+
+def main_points(cause: Cause, result: Judgement) -> tuple[str, str]:
+    """Return the worst difference of a cause, and the occasion of its first trial."""
+    first = replace(cause.first, trials=cause.first.trials[:1])
+    return differences([cause.first], result)[0], _occasions([first], result)
 
 
 def differences(findings: Sequence[Finding], result: Judgement) -> list[str]:

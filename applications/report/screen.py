@@ -29,6 +29,9 @@ _PIPE_WIDTH = 160
 # How many entries a list of problems or notes has, before the rest is only counted.
 _MAX_ENTRIES = 4
 _MAX_NAMES_LENGTH = 100
+# An entry of the ranked list is shortened to so many lines, unless its difference or its request becomes unreadable.
+_ENTRY_LINES = 2
+_MIN_POINT_LENGTH = 30
 
 
 def terminal_text(result: Judgement, *, is_verbose: bool) -> str:
@@ -44,10 +47,12 @@ def screen(result: Judgement, width: int | None = None) -> str:
     line_width = width or _PIPE_WIDTH
     causes_by_status = by_status(result)
     causes = causes_by_status["new"] + causes_by_status["review"]
+    entries, whole_entries = _cause_lines(causes, result, line_width)
 
     paragraphs = [
-        _cause_lines(causes, result),
+        entries,
         short_lines(causes[0], line_width) if causes else [],
+        whole_entries,
         _baseline_lines(result, line_width) + _doubt_lines(result),
         _remark_lines(result, line_width, has_room=not causes)
         + _last_lines(result, is_on_terminal=bool(width)),
@@ -68,14 +73,34 @@ def _last_lines(result: Judgement, *, is_on_terminal: bool) -> list[str]:
     return [*lines, "  ".join(verdict(result))]
 
 
-def _cause_lines(causes: Sequence[Cause], result: Judgement) -> list[str]:
+def _cause_lines(causes: Sequence[Cause], result: Judgement, width: int) -> tuple[list[str], list[str]]:
+    """Return the numbered list, and the whole text of each entry that had to be shortened."""
     number_width = len(str(len(causes)))
-    lines = []
+    entries = []
+    whole_texts = []
     for number, cause in enumerate(causes, 1):
-        line = f"{number:{number_width}}. {overview.label(cause, result):6}  "
-        line += f"{cause.ranking.harm}: {overview.overview(cause, result)}"
-        lines.append(f"{line}, at {cause.place}" if cause.place else line)
-    return lines
+        start = f"{number:{number_width}}. {overview.label(cause, result):6}  {cause.ranking.harm}: "
+        end = f", at {cause.place}" if cause.place else ""
+        description = overview.overview(cause, result)
+        entry = start + description + end
+        if not _fits(entry, width):
+            whole_texts.append(f"Entry {number} in full: {description}")
+            entry = _short_entry(start, overview.main_points(cause, result), end, width)
+        entries.append(entry)
+    return entries, whole_texts
+
+
+def _short_entry(start: str, points: tuple[str, str], end: str, width: int) -> str:
+    """Return an entry with only the main difference and the request, which are cut until the entry fits."""
+    for length in range(_ENTRY_LINES * width, _MIN_POINT_LENGTH - 1, -1):
+        entry = start + ", ".join(shorten(point, length) for point in points) + end
+        if _fits(entry, width):
+            break
+    return entry
+
+
+def _fits(entry: str, width: int) -> bool:
+    return len(wrapped(entry, width)) <= _ENTRY_LINES
 
 
 def _baseline_lines(result: Judgement, width: int) -> list[str]:

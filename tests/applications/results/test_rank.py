@@ -1,5 +1,6 @@
 """The rank of findings, their order on the screen, and --fail-on."""
 
+import re
 import shlex
 import subprocess
 from dataclasses import replace
@@ -257,3 +258,17 @@ def test_the_highest_finding_gets_its_line_first():
     shared = SimpleNamespace(result=result, application=SimpleNamespace(settings=SETTINGS))
     tables = [trial.finding.tables for trial in _trials_to_locate(shared)]
     assert tables == [["accounts"], ["comments"], ["error"], ["sessions"]]
+
+
+@pytest.mark.parametrize("width", [80, 120, None])
+def test_an_entry_of_the_list_fits_two_lines_and_the_screen_still_has_all_differences(width):
+    tables = [f"table_{number}" for number in range(30)]
+    finding = finding_in("accounts", "missing", case="pay")
+    for table in tables:
+        finding.parts += finding_in(table, "missing", case="pay").parts
+    printed = screen(explored(finding), width)
+
+    entry = printed.strip().partition("\n\n")[0]
+    assert len(entry.splitlines() if width else wrapped(entry, 160)) <= 2
+    assert re.fullmatch(r"1\. high .*`accounts` is missing, after a fault in pay", " ".join(entry.split()))
+    assert [table for table in tables if f"`{table}`" not in printed] == []
