@@ -114,7 +114,7 @@ def _best_claims(recording: Recording) -> dict[tuple[str, int], tuple[tuple[int,
     for message, _ in recording.ballots:
         if isinstance(message.body, RequestVote):
             candidacy = (message.sender, message.body.term)
-            last_entry = (message.body.last_log_term, message.body.last_log_index)
+            last_entry = recording.numbering.last_entry(message.body)
             if candidacy not in claims or last_entry > claims[candidacy][0]:
                 claims[candidacy] = (last_entry, message)
     return claims

@@ -18,6 +18,7 @@ from crosswind._raft_messages import (
     RequestVote,
 )
 from crosswind.checkers.raft.messages.conditions import Conditions
+from crosswind.checkers.raft.messages.numbering import Numbering
 from crosswind.checkers.raft.messages.proof import violation
 from crosswind.checkers.raft.messages.recording import Recording, is_accepted, term_of
 from crosswind.checkers.raft.messages.reigns import last_index, terms_in
@@ -36,8 +37,8 @@ class _Promise(NamedTuple):
     def __str__(self) -> str:
         return f"{self.reply.sender} had acknowledged entry {self.entry_index} of term {self.entry_term}"
 
-    def is_ahead_of(self, claim: RequestVote) -> bool:
-        return (self.entry_term, self.entry_index) > (claim.last_log_term, claim.last_log_index)
+    def is_ahead_of(self, claim: RequestVote, numbering: Numbering) -> bool:
+        return (self.entry_term, self.entry_index) > numbering.last_entry(claim)
 
 
 @dataclass(slots=True)
@@ -71,7 +72,7 @@ def acknowledged_entries_stay(recording: Recording, conditions: Conditions) -> I
     """Find nodes that refuse entries, or stand for election, as if they lacked what they had acknowledged."""
     for promise, follower, message, request in _bound_messages(recording, conditions):
         if request is None:
-            anomaly = _understated_log(promise, message)
+            anomaly = _understated_log(promise, message, recording.numbering)
         else:
             anomaly = _refused_own_entry(promise, follower, request, message, conditions)
         if anomaly and not conditions.may_have_erased(promise.request, message):
@@ -87,7 +88,7 @@ def vote_needs_current_log(recording: Recording, conditions: Conditions) -> Iter
         if request is None or not isinstance(request.body, RequestVote) or not is_accepted(vote):
             continue
         claim = request.body
-        is_older = claim.term > promise.term and promise.is_ahead_of(claim)
+        is_older = claim.term > promise.term and promise.is_ahead_of(claim, recording.numbering)
         if is_older and not conditions.may_have_erased(promise.request, vote):
             text = (
                 f"{promise}, but voted in term {claim.term} for {request.sender}, whose log {_ending(claim)}"
@@ -95,10 +96,12 @@ def vote_needs_current_log(recording: Recording, conditions: Conditions) -> Iter
             yield violation("vote-for-less", text, promise.request, promise.reply, request, vote)
 
 
-def _understated_log(promise: _Promise, candidacy: Message) -> Anomaly | None:
+def _understated_log(promise: _Promise, candidacy: Message, numbering: Numbering) -> Anomaly | None:
     """Check a candidate's last entry. It acknowledged in an earlier term, and so before it wrote this request."""
     claim = candidacy.body
-    if not isinstance(claim, RequestVote) or claim.term <= promise.term or not promise.is_ahead_of(claim):
+    if not isinstance(claim, RequestVote) or claim.term <= promise.term:
+        return None
+    if not promise.is_ahead_of(claim, numbering):
         return None
     if 0 < candidacy.sender_boot < promise.reply.sender_boot:
         return None  # It may have crashed before it had saved the new term, and then gone on in the old one.

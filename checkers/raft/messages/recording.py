@@ -22,6 +22,7 @@ from crosswind._raft_messages import (
     Setup,
     decode_line,
 )
+from crosswind.checkers.raft.messages.numbering import Numbering, with_distinct_start
 from crosswind.checkers.raft.messages.reigns import Reigns
 from crosswind.checkers.raft.messages.roles import Sign, signs_by_node
 
@@ -76,7 +77,8 @@ class Recording:
         """Return the messages in order of time. Pre-votes are left out, since they bind nobody."""
         messages = [line for line in self._lines if isinstance(line, Message)]
         messages.sort(key=attrgetter("seen_ns"))
-        return [pair for pair in _paired(messages) if not _is_pre_vote(pair[1] or pair[0])]
+        pairs = _paired(with_distinct_start(messages))
+        return [pair for pair in pairs if not _is_pre_vote(pair[1] or pair[0])]
 
     @cached_property
     def ballots(self) -> list[Paired]:
@@ -84,8 +86,12 @@ class Recording:
         return [pair for pair in self.messages if isinstance(pair[0].body, (RequestVote, RequestVoteReply))]
 
     @cached_property
+    def numbering(self) -> Numbering:
+        return Numbering.of([message for message, _ in self.messages])
+
+    @cached_property
     def reigns(self) -> Reigns:
-        return Reigns((message for message, _ in self.messages), self.gaps)
+        return Reigns((message for message, _ in self.messages), self.gaps, self.numbering.commit_excess)
 
     @cached_property
     def signs(self) -> dict[str, list[Sign]]:

@@ -51,14 +51,15 @@ class Reign:
     log: dict[int, Sighting] = field(default_factory=dict)
     commits: list[tuple[int, Message]] = field(default_factory=list)
 
-    def add(self, message: Message) -> None:
+    def add(self, message: Message, commit_excess: int) -> None:
         self.requests.append(message)
         for index, term in terms_in(message):
             if index not in self.log:
                 self.log[index] = Sighting(term, message)
-        commit_index = self.commits[-1][0] if self.commits else 0
-        if isinstance(message.body, AppendEntries) and message.body.leader_commit > commit_index:
-            self.commits.append((message.body.leader_commit, message))
+        if isinstance(message.body, AppendEntries):
+            commit_index = message.body.leader_commit - commit_excess
+            if commit_index > (self.commits[-1][0] if self.commits else 0):
+                self.commits.append((commit_index, message))
 
 
 class Reigns:
@@ -70,7 +71,7 @@ class Reigns:
     sent: {(index, term): the entry}, from all requests
     """
 
-    def __init__(self, messages: Iterable[Message], gaps: Sequence[Gap]) -> None:
+    def __init__(self, messages: Iterable[Message], gaps: Sequence[Gap], commit_excess: int) -> None:
         self._reigns: dict[tuple[str, int], Reign] = {}
         self.sent: dict[tuple[int, int], Sent] = {}
         gap_ns = gaps[0].time_ns if gaps else math.inf
@@ -88,7 +89,7 @@ class Reigns:
             # After a gap, any leader may have reached the sender.
             is_whole = message.seen_ns < gap_ns
             if body.term == (latest_terms[message.sender] if is_whole else max(latest_terms.values())):
-                reign.add(message)
+                reign.add(message, commit_excess)
             for index, entry, previous_term in entries_in(message):
                 if (index, entry.term) not in self.sent:
                     self.sent[index, entry.term] = Sent(entry, previous_term, message)

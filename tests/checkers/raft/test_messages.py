@@ -163,6 +163,52 @@ def a_late_winner_need_not_have_later_commits(talk, broken):
     talk.append("c", "b", term, (1, 1))
 
 
+def start_again(talk, last=(0, 0)):
+    """Forget the usual beginning, and elect `a` with an empty log that it calls `last`."""
+    del talk.lines[1:]
+    talk.elect("a", 1, last)
+
+
+@twins("log-lost")
+def candidates_may_count_from_another_start(talk, broken):
+    start_again(talk, last=(-1, 0))
+    talk.replicate("a", "bc", 1, (0, 0), [1, 1, 1])
+    talk.ask("b", "c", 2, last=(1 if broken else 2, 1))
+
+
+@twins("commit-without-majority")
+def the_commit_index_may_be_a_count(talk, broken):
+    start_again(talk, last=(-1, 0))
+    talk.replicate("a", "b", 1, (-1, 0), [1, 1])
+    talk.append("a", "b", 1, (1, 1), commit=2)
+    talk.append("a", "b", 1, (1, 1), [1], commit=3 if broken else 2)
+
+
+@twins("commit-without-majority")
+def a_commit_index_that_begins_at_the_first_index_need_be_no_count(talk, broken):
+    start_again(talk, last=(-1, 0))
+    talk.replicate("a", "b", 1, (-1, 0), [1, 1])
+    talk.append("a", "b", 1, (1, 1), [1], commit=2 if broken else 1)
+
+
+@twins("log-mismatch")
+def zero_may_be_the_first_index_and_the_one_before_it(talk, broken):
+    start_again(talk)
+    x, y, z = (Entry(1, digest) for digest in "xyz")
+    talk.replicate("a", "b", 1, (0, 0), [x, y])
+    talk.replicate("a", "b", 1, (1, 1), [z])
+    talk.replicate("a", "c", 1, (0, 0), [x, y, y if broken else z])
+
+
+@twins("log-mismatch")
+def a_leader_may_repeat_the_last_entry_of_its_first_request(talk, broken):
+    start_again(talk)
+    x, y, z = (Entry(1, digest) for digest in "xyz")
+    talk.replicate("a", "b", 1, (0, 0), [x, y])
+    talk.replicate("a", "b", 1, (1, 1), [y, z])
+    talk.replicate("a", "c", 1, (0, 0), [x, y, y if broken else z])
+
+
 def write(talk, value, index, f="write", *, is_early=False):
     talk.op("invoke", f, ["k", value])
     request = talk.append("a", "b", 1, (index - 1, 1), [Entry(1, "", operation=(f, "k", str(value)))])

@@ -1,0 +1,87 @@
+"""How a system counts its entries. The start of its log shows that, since the true numbers are known there."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from crosswind._raft_messages import AppendEntries, Entry, Message, RequestVote
+
+
+class Numbering(NamedTuple):
+    """How a system's other numbers differ from the indices in its AppendEntries.
+
+    claim_shortfall: 1 if candidates count from 0 and AppendEntries from 1, or else 0
+    commit_excess:   1 if `leader_commit` is the index after the last committed entry, or else 0
+    """
+
+    claim_shortfall: int = 0
+    commit_excess: int = 0
+
+    @classmethod
+    def of(cls, messages: Sequence[Message]) -> Numbering:
+        start = next((request for request in _appends(messages) if _starts_log(request)), None)
+        if start is None:
+            return cls()
+        claims = (message.body for message in messages if isinstance(message.body, RequestVote))
+        empty_index = next((claim.last_log_index for claim in claims if claim.last_log_term <= 0), None)
+        counts_commits = start.leader_commit == start.prev_log_index + 1 and _commits_past_the_end(messages)
+        return cls(int(empty_index == start.prev_log_index - 1), int(counts_commits))
+
+    def last_entry(self, claim: RequestVote) -> tuple[int, int]:
+        """Return the (term, index) of a candidate's last entry, with the index that AppendEntries would give it."""
+        return claim.last_log_term, claim.last_log_index + self.claim_shortfall
+
+
+def with_distinct_start(messages: list[Message]) -> list[Message]:
+    """Return the messages, with -1 as the index before the first entry if the system writes 0 for both.
+
+    A log that begins at 0 needs that if its indices are unsigned. The system then tells the two apart by their terms.
+    """
+    if not _has_two_zeros(messages):
+        return messages
+    return [
+        replace(message, body=replace(message.body, prev_log_index=-1))
+        if isinstance(message.body, AppendEntries) and message.body.prev_log_term <= 0
+        else message
+        for message in messages
+    ]
+
+
+def _has_two_zeros(messages: Iterable[Message]) -> bool:
+    """Return whether the first entries that follow an entry fit the log's start only if that has the index 0."""
+    start: Sequence[Entry] = ()
+    start_term = 0
+    for request in _appends(messages):
+        index = request.prev_log_index
+        if _starts_log(request):
+            if index != 0:
+                return False
+            start = request.entries
+            start_term = request.term
+        elif request.entries:
+            if request.term != start_term or not 0 <= index < len(start):
+                return False
+            first = request.entries[0]
+            return first != start[index] and (index == len(start) - 1 or first == start[index + 1])
+    return False
+
+
+def _commits_past_the_end(messages: Iterable[Message]) -> bool:
+    """Return whether a commit index was ever one more than the last index that had been sent."""
+    max_index = -1
+    for request in _appends(messages):
+        max_index = max(max_index, request.prev_log_index + len(request.entries))
+        if request.leader_commit == max_index + 1 and request.prev_log_term > 0:
+            return True
+    return False
+
+
+def _starts_log(request: AppendEntries) -> bool:
+    return bool(request.entries) and request.prev_log_term <= 0
+
+
+def _appends(messages: Iterable[Message]) -> Iterator[AppendEntries]:
+    return (message.body for message in messages if isinstance(message.body, AppendEntries))
