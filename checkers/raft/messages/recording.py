@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from operator import attrgetter
 from pathlib import Path
@@ -66,6 +67,7 @@ class Recording:
                 reason = "a reply has no term, and its request is not known"
                 gaps.append(Gap(message.seen_ns, reason, message.sender, message.receiver))
                 break
+        gaps += _unread_replies(self.messages)
         return sorted(gaps, key=attrgetter("time_ns"))
 
     @cached_property
@@ -109,6 +111,26 @@ def is_accepted(reply: Message) -> bool:
 def term_of(reply: Message, request: Message | None) -> int:
     """Return the term for which a reply counts. Its own field may still have the term from before the request."""
     return (request or reply).body.term
+
+
+def _unread_replies(messages: Sequence[Paired]) -> Iterator[Gap]:
+    """Yield a gap for each call of which no success was read, and mostly no reply at all, although a node led.
+
+    Such a system probably says yes in a form that looks like other traffic, such as a status without a body.
+    """
+    counts = Counter(type(message.body) for message, _ in messages)
+    if not counts[AppendEntries]:
+        return
+    for reply_type in (RequestVoteReply, AppendEntriesReply):
+        request_type = _REQUEST_TYPES[reply_type]
+        if 2 * counts[reply_type] >= counts[request_type]:
+            continue
+        if not any(type(message.body) is reply_type and is_accepted(message) for message, _ in messages):
+            yield Gap(
+                0,
+                f"no reply that accepts {request_type.__name__} was read; if such replies come in lists or have"
+                " no fields, convert them with Raft(decode=…)",
+            )
 
 
 def _is_pre_vote(message: Message) -> bool:

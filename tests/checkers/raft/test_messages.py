@@ -305,3 +305,16 @@ def test_operations_that_fit_no_write_blame_nobody():
     verdict = talk.verdicts()["committed-log"]
     assert verdict.valid == "unknown"
     assert "/keys/k" in verdict.summary
+
+
+@pytest.mark.parametrize(("are_refused", "validity"), [(False, "unknown"), (True, "no")])
+def test_replies_that_were_never_read_blame_nobody(are_refused, validity):
+    talk = Talk()
+    start_again(talk)
+    for index in range(3):
+        request = talk.append("a", "b", 1, (index, min(index, 1)), [1], commit=index)
+        if are_refused:
+            talk.answer(request, yes=False)
+    verdict = talk.verdicts()["leader-completeness"]
+    assert verdict.valid == validity
+    assert ("no reply that accepts AppendEntries was read" in verdict.summary) is not are_refused
