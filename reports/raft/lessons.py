@@ -92,6 +92,7 @@ LESSONS = {
         "5.4.1",
         (
             "lastLogTerm is taken from currentTerm, and not from the last entry",
+            "lastLogIndex is a counter that is not lowered when the log is cut, or has a snapshot's index twice",
             "a node that is not the leader appends a client's command to its log",
         ),
     ),

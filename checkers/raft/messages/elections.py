@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from crosswind._raft_messages import AppendEntries, InstallSnapshot, Message, RequestVote
+from crosswind._raft_messages import AppendEntries, InstallSnapshot, Message, Request, RequestVote
 from crosswind.checkers.raft.guarantees import Elections
 from crosswind.checkers.raft.messages.conditions import Conditions
 from crosswind.checkers.raft.messages.proof import violation
@@ -110,9 +110,10 @@ class _Shown(NamedTuple):
 
 
 def term_never_falls(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
-    """Find nodes that answered in an earlier term than they had reached.
+    """Find nodes that acted in an earlier term than they had reached.
 
     Messages leave in any order, so a reply is compared only with what its sender had shown before the request was seen.
+    Any other message is compared only with those that an earlier process of its node wrote.
     """
     shown: dict[str, _Shown] = {}
     # {id of a request: what its receiver had shown by then}
@@ -125,6 +126,8 @@ def term_never_falls(recording: Recording, conditions: Conditions) -> Iterator[A
         if request is None:
             if message.call is not None:
                 shown_before[id(message)] = shown.get(message.receiver)
+            if message.body.term < shown[node].term:
+                yield from _fell_in_restart(shown[node], message, conditions)
             continue
 
         before = shown_before.pop(id(request))
@@ -140,6 +143,17 @@ def term_never_falls(recording: Recording, conditions: Conditions) -> Iterator[A
         else:
             text = f"{node} had reached term {before.term}, but later answered in term {term}"
             yield violation("term-fell", text, before.proof[0], request, message)
+
+
+def _fell_in_restart(before: _Shown, message: Message, conditions: Conditions) -> Iterator[Anomaly]:
+    """Check a message of an earlier term than its sender has shown. A refusal may only repeat its request's term."""
+    proof, _ = before.proof
+    term = message.body.term
+    has_own_term = term > 0 and (isinstance(message.body, Request) or is_accepted(message))
+    has_restarted = 0 < proof.sender_boot < message.sender_boot
+    if has_own_term and has_restarted and not conditions.may_have_erased(*before.proof, message):
+        text = f"{message.sender} had reached term {before.term}, but was in term {term} after a restart"
+        yield violation("term-fell", text, proof, message)
 
 
 def _saved_term(message: Message, request: Message | None) -> int:

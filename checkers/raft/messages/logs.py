@@ -77,7 +77,6 @@ def leader_has_committed_entries(recording: Recording, conditions: Conditions) -
     terms matters, and not that of the messages (§5.4.3).
     """
     committed = recording.reigns.committed
-    claims = _best_claims(recording)
     # The indices whose commits do not bind the current reign yet. Those of the earliest term come last.
     later_commits = sorted(committed, key=lambda index: -committed[index].message.body.term)
     required_index = -1
@@ -86,8 +85,9 @@ def leader_has_committed_entries(recording: Recording, conditions: Conditions) -
             required_index = max(required_index, later_commits.pop())
 
         required = committed.get(required_index)
-        if required and (reign.leader, reign.term) in claims:
-            (last_term, last_index), candidacy = claims[reign.leader, reign.term]
+        candidacy = recording.best_claims.get((reign.leader, reign.term))
+        if required and candidacy and isinstance(candidacy.body, RequestVote):
+            last_term, last_index = recording.numbering.last_entry(candidacy.body)
             if (last_term, last_index) < (required.term, required_index):
                 text = (
                     f"{reign.leader} won term {reign.term} with a log that ends with entry {last_index} of term"
@@ -106,18 +106,6 @@ def leader_has_committed_entries(recording: Recording, conditions: Conditions) -
                 )
                 yield violation("leader-incomplete", text, commit.message, sighting.message)
                 break
-
-
-def _best_claims(recording: Recording) -> dict[tuple[str, int], tuple[tuple[int, int], Message]]:
-    """Return {(candidate, term): the most up-to-date (term, index) that it claimed, and that request}."""
-    claims: dict[tuple[str, int], tuple[tuple[int, int], Message]] = {}
-    for message, _ in recording.ballots:
-        if isinstance(message.body, RequestVote):
-            candidacy = (message.sender, message.body.term)
-            last_entry = recording.numbering.last_entry(message.body)
-            if candidacy not in claims or last_entry > claims[candidacy][0]:
-                claims[candidacy] = (last_entry, message)
-    return claims
 
 
 def _requests(recording: Recording) -> Iterator[Message]:

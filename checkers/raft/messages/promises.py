@@ -5,9 +5,12 @@ Only a later leader may take such entries away. To know that none has reached th
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cached_property
 from typing import NamedTuple
 
 from crosswind._raft_messages import (
@@ -47,6 +50,7 @@ class _Follower:
 
     max_index, max_commit: the highest in those of the leader's requests that the node may have accepted
     election_term: the latest in which it has asked, or has been asked, for a vote since then
+    first_match_index: that of its first success whose request is not known
     """
 
     term: int = 0
@@ -54,6 +58,7 @@ class _Follower:
     max_index: int = 0
     max_commit: int = 0
     election_term: int = 0
+    first_match_index: int | None = None
 
     def may_accept(self, request: AppendEntries | InstallSnapshot) -> None:
         if isinstance(request, AppendEntries):
@@ -63,18 +68,79 @@ class _Follower:
             self.max_index = max(self.max_index, request.last_included_index)
             self.max_commit = max(self.max_commit, request.last_included_index)
 
+    def note_election(self, term: int) -> None:
+        self.election_term = max(self.election_term, term)
+
     def may_have_compacted(self, index: int) -> bool:
         """Return whether a snapshot may have replaced an entry. A node always knows the last one that it has."""
         return index <= self.max_commit and index < self.max_index
 
+    def note_success(self, reply: AppendEntriesReply, promise: _Promise | None, *, is_paired: bool) -> None:
+        """Keep the best promise to this leader.
+
+        Some followers report the end of their log, where an earlier leader's entries may still be. That end stays
+        the same until the first entry of this leader is taken. So without its request, the first index binds nobody.
+        """
+        if not is_paired and reply.term == self.term:
+            if self.first_match_index is None:
+                self.first_match_index = reply.match_index
+            if reply.match_index == self.first_match_index:
+                return
+        promised_index = self.promise.entry_index if self.promise else 0
+        if promise and promise.term == self.term and promise.entry_index >= promised_index:
+            self.promise = promise
+
+
+class _Refusals:
+    """Tells whether a refusal means that the follower lacks the previous entry, by the entries that it takes next."""
+
+    def __init__(self, recording: Recording) -> None:
+        self._recording = recording
+        self._has_refused_needlessly = False
+
+    @cached_property
+    def _accepted(self) -> dict[tuple[str, int], list[tuple[int, Message]]]:
+        """Return {(follower, term): the time of each success that took entries, and its request}."""
+        accepted: dict[tuple[str, int], list[tuple[int, Message]]] = defaultdict(list)
+        for reply, request in self._recording.messages:
+            if (
+                request
+                and isinstance(request.body, AppendEntries)
+                and request.body.entries
+                and is_accepted(reply)
+            ):
+                accepted[reply.sender, request.body.term].append((reply.seen_ns, request))
+        return accepted
+
+    def judge(self, refusal: Message, append: AppendEntries, *, may_have_compacted: bool) -> bool:
+        """Return whether the entry was lost, and remember if the system refuses for other reasons too.
+
+        A node that next takes entries after the refused one still had it, and was only busy. A node that next takes
+        entries after an earlier one has no snapshot that covers the refused one.
+        """
+        accepted = self._accepted[refusal.sender, append.term]
+        position = bisect_right(accepted, refusal.seen_ns, key=lambda success: success[0])
+        if position == len(accepted):
+            return not (may_have_compacted or self._has_refused_needlessly)
+
+        _, request = accepted[position]
+        assert isinstance(request.body, AppendEntries)
+        if request.body.prev_log_index >= append.prev_log_index:
+            self._has_refused_needlessly = True
+            return False
+        # A follower may accept the start of the log, whatever its snapshot covers.
+        has_gone_back = request.seen_ns > refusal.seen_ns and request.body.prev_log_term > 0
+        return has_gone_back or not may_have_compacted
+
 
 def acknowledged_entries_stay(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
     """Find nodes that refuse entries, or stand for election, as if they lacked what they had acknowledged."""
+    refusals = _Refusals(recording)
     for promise, follower, message, request in _bound_messages(recording, conditions):
         if request is None:
             anomaly = _understated_log(promise, message, recording.numbering)
         else:
-            anomaly = _refused_own_entry(promise, follower, request, message, conditions)
+            anomaly = _refused_own_entry(promise, follower, request, message, conditions, refusals)
         if anomaly and not conditions.may_have_erased(promise.request, message):
             yield anomaly
 
@@ -110,7 +176,12 @@ def _understated_log(promise: _Promise, candidacy: Message, numbering: Numbering
 
 
 def _refused_own_entry(
-    promise: _Promise, follower: _Follower, request: Message, refusal: Message, conditions: Conditions
+    promise: _Promise,
+    follower: _Follower,
+    request: Message,
+    refusal: Message,
+    conditions: Conditions,
+    refusals: _Refusals,
 ) -> Anomaly | None:
     """Check a refusal. Within a term, it says that the follower lacks the previous entry (figure 2).
 
@@ -123,8 +194,10 @@ def _refused_own_entry(
         return None
     if follower.election_term > append.term:
         return None  # It may refuse because of the term, and only repeat the request's term in its reply.
-    if follower.may_have_compacted(append.prev_log_index) or conditions.may_have_failed_to_save(
-        request, refusal
+    if conditions.may_have_failed_to_save(request, refusal):
+        return None
+    if not refusals.judge(
+        refusal, append, may_have_compacted=follower.may_have_compacted(append.prev_log_index)
     ):
         return None
     text = f"{promise}, but later told the same leader that it lacks entry {append.prev_log_index}"
@@ -143,6 +216,7 @@ def _bound_messages(
     """Yield each candidacy, vote and refusal with the promise that bound its sender, and with its request.
 
     A reply is bound only by what was promised before its request was seen, since requests overtake each other.
+    A vote that is a call of its own answers one of its candidate's requests in that term, so it gets the best of them.
     """
     refused_ids = {
         id(request)
@@ -151,6 +225,7 @@ def _bound_messages(
     }
     followers: dict[str, _Follower] = defaultdict(_Follower)
     promised_before: dict[int, _Promise | None] = {}  # by the id of a request
+    best_claims = recording.best_claims
     for message, request in recording.messages:
         if message.seen_ns >= conditions.whole_until_ns:
             return
@@ -164,16 +239,17 @@ def _bound_messages(
             else:
                 followers[message.receiver].may_accept(body)
         elif isinstance(body, RequestVote):
-            for node in (sender, followers[message.receiver]):
-                node.election_term = max(node.election_term, body.term)
+            sender.note_election(body.term)
+            followers[message.receiver].note_election(body.term)
             promised_before[id(message)] = followers[message.receiver].promise
             if sender.promise:
                 yield sender.promise, sender, message, None
         elif isinstance(body, AppendEntriesReply) and body.success:
-            promise = _promise_in(recording, message, body, request)
-            promised_index = sender.promise.entry_index if sender.promise else 0
-            if promise and promise.term == sender.term and promise.entry_index >= promised_index:
-                sender.promise = promise
+            sender.note_success(body, _promise_in(recording, message, body, request), is_paired=bool(request))
+        elif request is None:
+            candidacy = best_claims.get((message.receiver, body.term))
+            if candidacy and sender.promise and is_accepted(message):
+                yield sender.promise, sender, message, candidacy
         elif (promise := promised_before.pop(id(request), None)) and promise.term == sender.term:
             yield promise, sender, message, request
 
@@ -195,31 +271,37 @@ def _promise_in(
 
 
 def candidate_invents_no_entry(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
-    """Find candidates that claim an entry of a term from which they can have none.
+    """Find candidates that claim an entry which they cannot have.
 
-    A node has such an entry only if it was sent one, or if it won that term, for which it needs another node's vote.
-    Entries from before the first election may have been there from the start. This needs fixed members.
+    A node has an entry only if it was sent it, or if it won that term, for which it needs another node's vote. A claim
+    may be the log's length, and so one more than the index. Entries from before the first election may have been there
+    from the start. This needs fixed members.
     """
     claims = [message.body for message, _ in recording.ballots if isinstance(message.body, RequestVote)]
     first_term = min((claim.term for claim in claims), default=0)
-    possible_terms: dict[str, set[int]] = defaultdict(set)
+    # {node: {term: the highest index at which it can have an entry of that term}}
+    max_indices: dict[str, dict[int, float]] = defaultdict(dict)
     for message, request in recording.messages:
         body = message.body
         if isinstance(body, (AppendEntries, InstallSnapshot)):
-            possible_terms[message.sender].add(body.term)
+            max_indices[message.sender][body.term] = math.inf
+            received = max_indices[message.receiver]
             # Where entries do not tell their terms, they may have the leader's.
-            possible_terms[message.receiver].add(body.term)
-            for _, term in terms_in(message):
-                possible_terms[message.receiver].add(term)
-        elif is_accepted(message):
-            possible_terms[message.receiver].add(term_of(message, request))
-        elif isinstance(body, RequestVote) and body.last_log_index > 0 and body.last_log_term >= first_term:
-            if body.last_log_term in possible_terms[message.sender] or not conditions.can_count(
-                message.seen_ns
-            ):
-                continue
-            text = (
-                f"{message.sender} claimed a log that {_ending(body)}, but it had neither won that term nor been"
-                " sent an entry of it"
-            )
-            yield violation("false-claim", text, message)
+            end = last_index(body) if isinstance(body, AppendEntries) else body.last_included_index
+            for index, term in ((end, body.term), *terms_in(message)):
+                if term not in received or index > received[term]:
+                    received[term] = index
+        elif not isinstance(body, RequestVote):
+            if is_accepted(message):
+                max_indices[message.receiver][term_of(message, request)] = math.inf
+        elif (
+            body.last_log_index > 0
+            and body.last_log_term >= first_term
+            and conditions.can_count(message.seen_ns)
+        ):
+            max_index = max_indices[message.sender].get(body.last_log_term)
+            text = f"{message.sender} claimed a log that {_ending(body)}, but it had neither won that term nor been"
+            if max_index is None:
+                yield violation("false-claim", f"{text} sent an entry of it", message)
+            elif body.last_log_index > max_index + 1:
+                yield violation("false-claim", f"{text} sent an entry of it after entry {max_index}", message)

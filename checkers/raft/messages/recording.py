@@ -88,6 +88,20 @@ class Recording:
         return [pair for pair in self.messages if isinstance(pair[0].body, (RequestVote, RequestVoteReply))]
 
     @cached_property
+    def best_claims(self) -> dict[tuple[str, int], Message]:
+        """Return {(candidate, term): its first request for a vote with the most up-to-date log that it claimed}."""
+        claims: dict[tuple[str, int], Message] = {}
+        last_entries: dict[tuple[str, int], tuple[int, int]] = {}
+        for message, _ in self.ballots:
+            if isinstance(message.body, RequestVote):
+                candidacy = (message.sender, message.body.term)
+                last_entry = (message.body.last_log_term, message.body.last_log_index)
+                if candidacy not in claims or last_entry > last_entries[candidacy]:
+                    claims[candidacy] = message
+                    last_entries[candidacy] = last_entry
+        return claims
+
+    @cached_property
     def numbering(self) -> Numbering:
         return Numbering.of([message for message, _ in self.messages])
 

@@ -14,6 +14,7 @@ class Talk:
         self.lines = [wire.Setup(("a", "b", "c"), **setup)]
         self.ops = []
         self.now_ns = 0
+        self.boots = {}
         self.elect("a", 1, last=(0, 0))
         self.replicate("a", "bc", 1, (0, 0), [1])
         self.append("a", "b", 1, (1, 1), commit=1)
@@ -23,9 +24,22 @@ class Talk:
         return self.now_ns
 
     def send(self, sender, receiver, body, call=None):
-        message = wire.Message(sender, receiver, self.tick(), body, call=call or len(self.lines))
+        message = wire.Message(
+            sender,
+            receiver,
+            self.tick(),
+            body,
+            call=call or len(self.lines),
+            sender_boot=self.boots.get(sender, 0),
+        )
         self.lines.append(message)
         return message
+
+    def tell(self, sender, receiver, reply):
+        """Send a reply as a call of its own, so that its request is not known."""
+        self.lines.append(
+            wire.Message(sender, receiver, self.tick(), reply, sender_boot=self.boots.get(sender, 0))
+        )
 
     def ask(self, candidate, voter, term, last=(1, 1), **fields):
         return self.send(candidate, voter, wire.RequestVote(term, *last, **fields))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from crosswind._raft_messages import Entry, InstallSnapshot
+from crosswind._raft_messages import AppendEntriesReply, Entry, InstallSnapshot, RequestVoteReply
 from tests.checkers.raft.talk import Talk
 
 TWINS = []
@@ -207,6 +207,64 @@ def a_leader_may_repeat_the_last_entry_of_its_first_request(talk, broken):
     talk.replicate("a", "b", 1, (0, 0), [x, y])
     talk.replicate("a", "b", 1, (1, 1), [y, z])
     talk.replicate("a", "c", 1, (0, 0), [x, y, y if broken else z])
+
+
+@twins("log-lost")
+def a_busy_follower_takes_the_same_request_later(talk, broken):
+    talk.replicate("a", "b", 1, (1, 1), [1])
+    talk.answer(talk.append("a", "b", 1, (2, 1), [1]), yes=False)
+    talk.replicate("a", "b", 1, *(((1, 1), [1, 1]) if broken else ((2, 1), [1])))
+    talk.answer(talk.append("a", "b", 1, (3, 1), [1]), yes=False)
+
+
+@twins("log-lost")
+def no_snapshot_explains_a_refusal_if_earlier_entries_are_taken_next(talk, broken):
+    talk.replicate("a", "bc", 1, (1, 1), [1, 1])
+    talk.append("a", "b", 1, (3, 1), [1], commit=3)
+    talk.answer(talk.append("a", "b", 1, (3, 1), [1], commit=3), yes=False)
+    talk.replicate("a", "b", 1, *(((1, 1), [1] * 3) if broken else ((0, 0), [1] * 4)), commit=3)
+
+
+@twins("log-lost")
+def a_follower_may_report_the_end_of_its_log(talk, broken):
+    talk.append("a", "b", 1, (1, 1), [1])
+    talk.elect("c", 2, voter="a")
+    talk.append("c", "a", 2, (1, 1), [2, 2])
+    talk.append("c", "b", 2, (1, 1))
+    talk.tell("b", "c", AppendEntriesReply(2, True, match_index=2))
+    if broken:
+        talk.append("c", "b", 2, (1, 1), [2, 2])
+        talk.tell("b", "c", AppendEntriesReply(2, True, match_index=3))
+    talk.ask("b", "a", 3, last=(2, 1))
+
+
+@twins("vote-for-less")
+def a_vote_may_be_a_call_of_its_own(talk, broken):
+    talk.replicate("a", "b", 1, (1, 1), [1])
+    talk.ask("c", "b", 2)
+    talk.tell("b", "c", RequestVoteReply(2, vote_granted=broken))
+
+
+@twins("term-fell")
+def a_request_may_leave_late_but_not_after_a_restart(talk, broken):
+    talk.boots["b"] = 1
+    talk.elect("c", 3)
+    talk.boots["b"] = 2 if broken else 1
+    talk.ask("b", "a", 2)
+
+
+@twins("term-fell")
+def a_refusal_of_its_own_may_repeat_an_old_term(talk, broken):
+    talk.boots["b"] = 1
+    talk.elect("c", 3)
+    talk.boots["b"] = 2
+    talk.tell("b", "a", AppendEntriesReply(1, success=broken))
+
+
+@twins("false-claim")
+def a_candidate_may_claim_the_length_of_its_log(talk, broken):
+    talk.append("a", "b", 1, (1, 1), [1])
+    talk.ask("b", "c", 2, last=(4 if broken else 3, 1))
 
 
 def write(talk, value, index, f="write", *, is_early=False):
