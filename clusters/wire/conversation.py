@@ -141,10 +141,10 @@ def _paired(reply: Read, request: Read) -> Read:
     """Return the reply with the number of its request."""
     body = reply.body
     if isinstance(body, AppendEntriesReply) and isinstance(request.body, AppendEntries):
-        # The request tells what is acknowledged, unless the follower has taken only a part. Any other match_index
-        # is left out, because some systems never set it, or set it to the end of their log.
+        # A match_index is kept only if it is within the request, because some systems never set it, or set it to the
+        # end of their log.
         previous = request.body.prev_log_index
         taken_count = body.match_index - previous if body.match_index else None
-        if body.match_index is not None and taken_count not in range(len(request.body.entries)):
+        if body.match_index is not None and taken_count not in range(len(request.body.entries) + 1):
             body = replace(body, match_index=None)
     return Read(reply.kind, body, request.number)

@@ -98,7 +98,13 @@ def _early_commit(recording: Recording, reign: Reign, index: int, commit: Messag
 
 
 def _acknowledgements(recording: Recording) -> Iterator[tuple[Reign, int, Paired]]:
-    """Yield each success with its leader's reign, and with the highest index that it can stand for."""
+    """Yield each success with its leader's reign, and with the highest index that it can stand for.
+
+    A follower may take only a part of a request. It may then confirm the rest in its reply to any other request.
+    """
+    believes_match_index = _has_exact_match_index(recording)
+    # {(leader, term, follower): the end of the longest request of which only a part was taken}
+    offered_indices: dict[tuple[str, int, str], int] = {}
     # {(leader, term, follower): the highest index that was sent}
     sent_indices: dict[tuple[str, int, str], int] = defaultdict(int)
     for message, request in recording.messages:
@@ -110,8 +116,24 @@ def _acknowledgements(recording: Recording) -> Iterator[tuple[Reign, int, Paired
             reign = recording.reigns.get(message.receiver, term_of(message, request))
             if reign is None:
                 continue
-            if request and isinstance(request.body, AppendEntries):
-                index = max(last_index(request.body), body.match_index or 0)
+            link = (reign.leader, reign.term, message.sender)
+            if request is None or not isinstance(request.body, AppendEntries):
+                index = body.match_index or sent_indices[link]
             else:
-                index = body.match_index or sent_indices[reign.leader, reign.term, message.sender]
+                end = last_index(request.body)
+                if believes_match_index and body.match_index and body.match_index < end:
+                    index = body.match_index
+                    offered_indices[link] = max(end, offered_indices.get(link, end))
+                else:
+                    index = max(end, body.match_index or 0, offered_indices.get(link, end))
             yield reign, index, (message, request)
+
+
+def _has_exact_match_index(recording: Recording) -> bool:
+    """Return whether the first entries that were taken got their last index as `match_index`, and not some other."""
+    for reply, request in recording.messages:
+        if request is None or not isinstance(request.body, AppendEntries) or not request.body.entries:
+            continue
+        if isinstance(reply.body, AppendEntriesReply) and reply.body.success:
+            return reply.body.match_index == last_index(request.body)
+    return False

@@ -267,6 +267,35 @@ def a_candidate_may_claim_the_length_of_its_log(talk, broken):
     talk.ask("b", "c", 2, last=(4 if broken else 3, 1))
 
 
+def take(talk, previous, entries, match_index):
+    request = talk.append("a", "b", 1, previous, entries)
+    talk.send("b", "a", AppendEntriesReply(1, True, match_index), request.call)
+
+
+@twins("commit-without-majority")
+def a_follower_may_take_only_a_part(talk, broken):
+    start_again(talk)
+    take(talk, (0, 0), [1], match_index=1)
+    take(talk, (1, 1), [1, 1], match_index=2)
+    talk.append("a", "b", 1, (3, 1), commit=3 if broken else 2)
+
+
+@twins("commit-without-majority")
+def a_follower_may_confirm_the_rest_in_a_heartbeat(talk, broken):
+    start_again(talk)
+    take(talk, (0, 0), [1], match_index=1)
+    take(talk, (1, 1), [1, 1], match_index=2)
+    take(talk, (1, 1), [], match_index=None)
+    talk.append("a", "b", 1, (3, 1), [1], commit=4 if broken else 3)
+
+
+@twins("commit-without-majority")
+def a_match_index_may_count_from_another_start(talk, broken):
+    start_again(talk)
+    take(talk, (0, 0), [1, 1], match_index=1)
+    talk.append("a", "b", 1, (2, 1), [1], commit=3 if broken else 2)
+
+
 def write(talk, value, index, f="write", *, is_early=False):
     talk.op("invoke", f, ["k", value])
     request = talk.append("a", "b", 1, (index - 1, 1), [Entry(1, "", operation=(f, "k", str(value)))])

@@ -184,3 +184,10 @@ def test_a_class_may_still_use_the_name_for_something_else():
         raft = 7001
 
     assert not Description.of(Store).has_leaders
+
+
+@pytest.mark.parametrize(("reported", "kept"), [(0, None), (6, 6), (7, 7), (8, None)])
+def test_a_match_index_is_kept_only_within_its_request(reported, kept):
+    request = APPEND | {"entries": [{"term": 2}] * 2}
+    wire = Wire(Raft()).carry(post("/append", request, ACCEPTED | {"matchIndex": reported}))
+    assert wire.bodies[1].match_index == kept
