@@ -79,7 +79,7 @@ class Bodies:
         content = repr(_canonical(values.get("command")))
         return Entry(
             values["term"],
-            blake2b(content.encode(), digest_size=6).hexdigest() if "command" in values else "",
+            blake2b(content.encode(), digest_size=6).hexdigest() if values.get("command") else "",
             index=values.get("index") or None,  # A field that the system never sets is 0.
             is_configuration=bool(values.get("configuration")) or _is_membership(str(values.get("type"))),
             operation=self._operation(fields),

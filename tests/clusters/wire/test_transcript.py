@@ -191,3 +191,11 @@ def test_a_match_index_is_kept_only_within_its_request(reported, kept):
     request = APPEND | {"entries": [{"term": 2}] * 2}
     wire = Wire(Raft()).carry(post("/append", request, ACCEPTED | {"matchIndex": reported}))
     assert wire.bodies[1].match_index == kept
+
+
+def test_an_empty_command_equals_one_that_is_left_out():
+    _, (left_out, empty, other) = _entries(
+        Raft(), {"term": 1}, {"term": 1, "cmd": None}, {"term": 1, "cmd": "x"}
+    )
+    assert empty == left_out
+    assert other != left_out
