@@ -58,9 +58,14 @@ class Conditions:
             return one.sender_boot == other.sender_boot
         return max(one.seen_ns, other.seen_ns) < self.first_restart_ns
 
-    def may_have_erased(self, *messages: Message | None) -> bool:
+    def may_have_erased(self, node: str, *messages: Message | None) -> bool:
         """Return whether a fault may have taken a node's files away between these messages."""
-        return _overlaps(self.erasures, messages)
+        faults = [
+            fault
+            for fault in self.erasures
+            if node in fault.nodes or not fault.nodes or _may_change_members(fault)
+        ]
+        return _overlaps(faults, messages)
 
     def may_have_failed_to_save(self, *messages: Message | None) -> bool:
         return _overlaps(self.disk_faults, messages)

@@ -96,7 +96,7 @@ def one_vote_per_term(recording: Recording, conditions: Conditions) -> Iterator[
                 elections.voted(voter, term, voter, (reign.first, candidacy))
 
         other = elections.voted(voter, term, reply.receiver, (reply, request))
-        if other and not conditions.may_have_erased(*other.proof, request, reply):
+        if other and not conditions.may_have_erased(voter, *other.proof, request, reply):
             other_name = "itself" if other.node == voter else other.node
             text = f"{voter} voted twice in term {term}: for {other_name} and for {reply.receiver}"
             yield violation("two-votes", text, *other.proof, request, reply)
@@ -135,7 +135,7 @@ def term_never_falls(recording: Recording, conditions: Conditions) -> Iterator[A
             continue
         # The reply may tell the term from before the request raised it. That one must not have fallen either.
         term = min(term, message.body.term or term)
-        if term >= before.term or conditions.may_have_erased(*before.proof, message):
+        if term >= before.term or conditions.may_have_erased(node, *before.proof, message):
             continue
         if message.body.term >= before.term:
             text = f"{node} had reached term {before.term}, but then accepted a request of term {term}"
@@ -151,7 +151,11 @@ def _fell_in_restart(before: _Shown, message: Message, conditions: Conditions) -
     term = message.body.term
     has_own_term = term > 0 and (isinstance(message.body, Request) or is_accepted(message))
     has_restarted = 0 < proof.sender_boot < message.sender_boot
-    if has_own_term and has_restarted and not conditions.may_have_erased(*before.proof, message):
+    if (
+        has_own_term
+        and has_restarted
+        and not conditions.may_have_erased(message.sender, *before.proof, message)
+    ):
         text = f"{message.sender} had reached term {before.term}, but was in term {term} after a restart"
         yield violation("term-fell", text, proof, message)
 

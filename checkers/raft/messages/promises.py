@@ -141,7 +141,7 @@ def acknowledged_entries_stay(recording: Recording, conditions: Conditions) -> I
             anomaly = _understated_log(promise, message, recording.numbering)
         else:
             anomaly = _refused_own_entry(promise, follower, request, message, conditions, refusals)
-        if anomaly and not conditions.may_have_erased(promise.request, message):
+        if anomaly and not conditions.may_have_erased(message.sender, promise.request, message):
             yield anomaly
 
 
@@ -155,7 +155,7 @@ def vote_needs_current_log(recording: Recording, conditions: Conditions) -> Iter
             continue
         claim = request.body
         is_older = claim.term > promise.term and promise.is_ahead_of(claim, recording.numbering)
-        if is_older and not conditions.may_have_erased(promise.request, vote):
+        if is_older and not conditions.may_have_erased(vote.sender, promise.request, vote):
             text = (
                 f"{promise}, but voted in term {claim.term} for {request.sender}, whose log {_ending(claim)}"
             )

@@ -15,6 +15,7 @@ class Talk:
         self.ops = []
         self.now_ns = 0
         self.boots = {}
+        self.facts = {}
         self.elect("a", 1, last=(0, 0))
         self.replicate("a", "bc", 1, (0, 0), [1])
         self.append("a", "b", 1, (1, 1), commit=1)
@@ -84,7 +85,7 @@ class Talk:
         return [*self.lines, wire.End(self.tick())]
 
     def verdicts(self):
-        history = History(self.ops, raft=Recording(self.whole_lines))
+        history = History(self.ops, facts=self.facts, raft=Recording(self.whole_lines))
         names = OF_RAFT if self.lines[0].tells_operations else RULES
         return {name: by_messages(name, history) for name in names}
 

@@ -3,6 +3,7 @@
 import pytest
 
 from crosswind._raft_messages import AppendEntriesReply, Entry, InstallSnapshot, RequestVoteReply
+from crosswind.checkers.released_faults import released
 from tests.checkers.raft.talk import Talk
 
 TWINS = []
@@ -294,6 +295,14 @@ def a_match_index_may_count_from_another_start(talk, broken):
     start_again(talk)
     take(talk, (0, 0), [1, 1], match_index=1)
     talk.append("a", "b", 1, (2, 1), [1], commit=3 if broken else 2)
+
+
+@twins("two-votes")
+def only_the_wiped_node_forgets_its_vote(talk, broken):
+    talk.facts["declared"] = {"wipe": released("bit-rot")}
+    talk.elect("a", 2)
+    talk.fault("wipe", "c" if broken else "b")
+    talk.elect("c", 2)
 
 
 def write(talk, value, index, f="write", *, is_early=False):
