@@ -131,12 +131,16 @@ class Setup(_Record, frozen=True, tag=True):
     fixed_members:    False if the voters may have been others at some time, for example because nodes join one by one
     tells_operations: whether entries have their `operation`
     mapping:          which of the system's fields were read as which of the paper's, in lines for the user
+    membership_call:  a call between the nodes whose name suggests that it changes the members, or ""
+    unread_field:     a field of entries that may hold the command, if no field is known as that, or ""
     """
 
     voters: tuple[str, ...]
     fixed_members: bool = True
     tells_operations: bool = False
     mapping: tuple[str, ...] = ()
+    membership_call: str = ""
+    unread_field: str = ""
 
 
 class End(_Record, frozen=True, tag=True):

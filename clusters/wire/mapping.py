@@ -57,7 +57,7 @@ class _Plan:
 class FieldMapping:
     """The mapping of one system. It grows with each new shape of message.
 
-    has_membership_calls: whether a node has made a call that seems to change the members
+    membership_call: the first call whose name suggests that it changes the members, or ""
     """
 
     def __init__(self, raft: Raft) -> None:
@@ -66,7 +66,15 @@ class FieldMapping:
         # {(the paper's call, the system's): {the paper's field: the system's}}
         self._used: dict[tuple[str, str], dict[str, list[str]]] = {}
         self._other_calls: dict[str, str] = {}
-        self.has_membership_calls = False
+        self._spare_entry_fields: list[str] = []
+        self.membership_call = ""
+
+    @property
+    def unread_field(self) -> str:
+        """Return a field of entries that may hold the command if no field is known as that, or else ""."""
+        if "command" in self._used.get(("Entry", ""), ()):
+            return ""
+        return next(iter(self._spare_entry_fields), "")
 
     def read(
         self, name: str, fields: Mapping[str, Any], *, has_schema: bool, kind: str | None = None
@@ -109,7 +117,8 @@ class FieldMapping:
         shape = {path: type_ for path, type_ in zip(paths, types, strict=True) if self._meaning(scope, path)}
         kind = kind or (self._raft.calls[name] if name in self._raft.calls else self._recognise(name, shape))
         if kind is None:
-            self.has_membership_calls |= bool(vocabulary.MEMBERSHIP.search(plain(name)))
+            if vocabulary.MEMBERSHIP.search(plain(name)) and not self.ignores(name):
+                self.membership_call = self.membership_call or name
             if len(self._other_calls) < _MAX_LISTED_CALLS:
                 self._other_calls.setdefault(name, _show(name, shape))
             return None
@@ -122,6 +131,11 @@ class FieldMapping:
         self._check_fields(scope, shape, kind, found, has_schema)
         if kind == "RequestVote" and name not in self._raft.calls:
             self._check_only_vote(name)
+        if kind == "Entry" and not self._spare_entry_fields:
+            claimed = {path for paths in found.values() for path in paths}
+            self._spare_entry_fields = [
+                path for path in shape if path not in claimed and shape[path] in (str, bytes, dict, list)
+            ]
         found = {ours: theirs for ours, theirs in found.items() if theirs or FIELDS[kind][ours].is_required}
         used = self._used.setdefault((kind, name), {})
         for ours, theirs in found.items():

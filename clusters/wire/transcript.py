@@ -127,9 +127,11 @@ class Transcript:
             yield Gap(0, self._bodies.operation_error)
         yield Setup(
             self._declaration.voters,
-            fixed_members=self._declaration.raft.fixed_members and not self.mapping.has_membership_calls,
+            fixed_members=self._declaration.raft.fixed_members,
             tells_operations=bool(self._declaration.raft.operation) and not self._bodies.operation_error,
             mapping=(*self.mapping.describe(), *notes),
+            membership_call=self.mapping.membership_call,
+            unread_field=self.mapping.unread_field,
         )
         yield End(self.until_ns)
 

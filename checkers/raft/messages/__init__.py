@@ -9,6 +9,7 @@ it is seen, and may never arrive. Only a reply has a lower bound: it was decided
     reigns.py      what each leader showed of its log, and what it called committed
     roles.py       which role and term each node showed, for charts
     conditions.py  what the run allows a rule to assume: a whole recording, fixed members, intact disks
+    limits.py      what a run leaves undecided, and what the user can do about it
     elections.py   the rules about terms, votes and leaders
     promises.py    the rules that hold a node to the entries that it has acknowledged
     logs.py        the rules that compare the leaders' logs

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -15,17 +16,19 @@ from crosswind.checkers.raft.messages.recording import Recording
 class Conditions:
     """The limits of what the rules may conclude.
 
-    whole_until_ns:   before this time, the recording has every message that a node received
-    fixed_until_ns:   before this time, the voters are those of the recording's setup
-    why_not_fixed:    what ended that time, or ""
-    first_restart_ns: before this time, no node can have restarted
-    erasures:         the faults that may take away what a node has saved
-    disk_faults:      the faults during which a node may be unable to save
+    whole_until_ns:    before this time, the recording has every message that a node received
+    fixed_until_ns:    before this time, the voters are those of the recording's setup
+    why_not_fixed:     what ended that time, or ""
+    is_only_suspected: whether nothing but a sign says that the members are not fixed, so that the user must tell
+    first_restart_ns:  before this time, no node can have restarted
+    erasures:          the faults that may take away what a node has saved
+    disk_faults:       the faults during which a node may be unable to save
     """
 
     whole_until_ns: float
     fixed_until_ns: float
     why_not_fixed: str
+    is_only_suspected: bool
     first_restart_ns: float
     erasures: Sequence[FaultWindow]
     disk_faults: Sequence[FaultWindow]
@@ -33,7 +36,13 @@ class Conditions:
     @classmethod
     def of(cls, recording: Recording, history: History) -> Conditions:
         faults = list(history.faults())
-        fixed_until_ns, why_not_fixed = min(_changes_of_members(recording, faults), default=(math.inf, ""))
+        changes = list(_changes_of_members(recording, faults))
+        signs = (
+            [(0, sign) for sign in _signs_of_other_members(recording)]
+            if recording.setup.fixed_members
+            else []
+        )
+        fixed_until_ns, why_not_fixed = min([*changes, *signs], default=(math.inf, ""))
         exits = [*history.facts.get("exits", ()), *history.facts.get("restarts", ())]
         restarts_ns = [fault.inject_ns for fault in faults if fault.does.restarts]
         if exits or history.facts.get("background"):
@@ -43,6 +52,7 @@ class Conditions:
             whole_until_ns=min([recording.end_ns or 0, *(gap.time_ns for gap in recording.gaps)]),
             fixed_until_ns=fixed_until_ns,
             why_not_fixed=why_not_fixed,
+            is_only_suspected=bool(signs) and not changes,
             first_restart_ns=min(restarts_ns, default=math.inf),
             erasures=[fault for fault in faults if _may_erase(fault)],
             disk_faults=[fault for fault in faults if "disks" in fault.does.harms],
@@ -93,16 +103,23 @@ def _changes_of_members(recording: Recording, faults: Sequence[FaultWindow]) -> 
     """Yield each time from which the voters may have been others, with the reason."""
     if not recording.setup.fixed_members:
         yield 0, "the members are not fixed"
+    for fault in faults:
+        if _may_change_members(fault):
+            yield fault.inject_ns, f"the fault {fault.nemesis} may have changed the members"
+    for (index, _), sent in recording.reigns.sent.items():
+        # The first entry names the founders. In a log that begins at 0, entry 1 follows another.
+        if sent.entry.is_configuration and (index > 1 or (0, sent.previous_term) in recording.reigns.sent):
+            yield sent.message.seen_ns, f"entry {index} changed the members"
+
+
+def _signs_of_other_members(recording: Recording) -> Iterator[str]:
+    """Yield what suggests that the voters were others at some time, but does not prove it."""
+    if call := recording.setup.membership_call:
+        remedy = f"if it does not, write Raft(…, calls={{{json.dumps(call[:100])}: None}})"
+        yield f"the call {call:.100} may change the members ({remedy})"
     first_reign = next(iter(recording.reigns), None)
     if first_reign and not recording.gaps:
         led_ns = first_reign.first.seen_ns
         participants = {message.sender for message, _ in recording.ballots if message.seen_ns <= led_ns}
         if first_reign.leader not in participants:
-            yield 0, f"{first_reign.leader} led before any election, as if it had founded the cluster alone"
-    for fault in faults:
-        if _may_change_members(fault):
-            yield fault.inject_ns, f"the fault {fault.nemesis} may have changed the members"
-    for (index, _), sent in recording.reigns.sent.items():
-        # The first entry names the founders.
-        if sent.entry.is_configuration and index > 1:
-            yield sent.message.seen_ns, f"entry {index} changed the members"
+            yield f"{first_reign.leader} led before any election, as if it had founded the cluster alone"

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from crosswind.checkers.formats.bulk import collector_paused
 from crosswind.checkers.history import History
-from crosswind.checkers.raft.messages import commits, elections, logs, promises
+from crosswind.checkers.raft.messages import commits, elections, limits, logs, promises
 from crosswind.checkers.raft.messages.conditions import Conditions
 from crosswind.checkers.raft.messages.recording import Recording, is_accepted
 from crosswind.checkers.raft.messages.writes import LogOfWrites
@@ -21,6 +21,12 @@ COMMITTED_LOG = "committed-log"
 # The checker whose verdict also tells how the messages were read.
 _FIRST = "single-leader"
 MAPPING = "mapping"
+# {a checker that holds nodes to what they have saved: what its pass says about a fault that may erase files}
+_ERASED_PROMISES = {
+    "one-vote": "not judged",
+    "monotone": "not judged",
+    "leader-completeness": "votes not judged",
+}
 
 
 class _Checker(NamedTuple):
@@ -28,11 +34,13 @@ class _Checker(NamedTuple):
 
     holds:          what any pass says. `_figures` fills it in
     holds_if_fixed: what it says too if the members were fixed
+    needs_fixed:    the anomalies that it can find only while the members are fixed
     """
 
     rules: tuple[Rule, ...]
     holds: str
     holds_if_fixed: str = ""
+    needs_fixed: tuple[str, ...] = ()
 
 
 RULES = {
@@ -40,6 +48,7 @@ RULES = {
         (elections.leader_is_elected, elections.one_leader_per_term),
         "one leader per term in {terms}",
         "a majority elected each leader",
+        ("no-majority", "never-stood"),
     ),
     "one-vote": _Checker((elections.one_vote_per_term,), "{votes}, at most one per node and term"),
     "log-matching": _Checker(
@@ -55,12 +64,20 @@ RULES = {
         ),
         "no later leader lacked one of {committed} committed entries",
         "each commit had a majority, and no candidate invented an entry",
+        ("commit-without-majority", "committed-old-term", "false-claim"),
     ),
     "monotone": _Checker(
         (elections.term_never_falls, promises.acknowledged_entries_stay),
         "no node went back on a term or an acknowledged entry in {messages}",
     ),
 }
+# Its rules need the clients' history, and are in `LogOfWrites`.
+_OF_WRITES = _Checker(
+    (),
+    "the order of the committed log fits {writes} and their reads",
+    "each write was committed before its answer",
+    ("answered-before-commit", "answered-for-other-entry"),
+)
 
 
 @collector_paused()
@@ -77,18 +94,18 @@ def by_messages(name: str, history: History) -> Verdict:
     anomalies = [
         anomaly for rule in checker.rules for anomaly in islice(rule(recording, conditions), ANOMALIES_NAMED)
     ]
-    summary, warnings = _as_far_as_decided(
-        checker.holds.format_map(_figures(recording)), checker.holds_if_fixed, conditions
-    )
-    if conditions.erasures and name in ("one-vote", "monotone"):
+    summary, undecided = _as_far_as_decided(checker, _figures(recording), conditions)
+    undecided += limits.of_format(name, recording)
+    if conditions.erasures and name in _ERASED_PROMISES:
         faults = listed(sorted({fault.nemesis for fault in conditions.erasures}))
-        summary += f"; not judged across {faults}, which may erase a node's files"
+        summary += f"; {_ERASED_PROMISES[name]} across {faults}, which may erase a node's files"
     evidence: dict[str, Any] = {"messages": len(recording.messages)}
+    warnings = []
     if name == _FIRST and not history.events:
         evidence[MAPPING] = list(recording.setup.mapping)
         if not recording.setup.tells_operations:
             warnings.append(f"{COMMITTED_LOG} was not checked; it needs crosswind.Raft(operation=…)")
-    return conclude(
+    verdict = conclude(
         name,
         summary,
         anomalies=_in_order(anomalies),
@@ -97,6 +114,7 @@ def by_messages(name: str, history: History) -> Verdict:
         evidence=evidence,
         warnings=warnings,
     )
+    return _with_limits(verdict, undecided)
 
 
 def by_all_sources(name: str, event_checker: Callable[[History], Verdict], history: History) -> Verdict:
@@ -131,11 +149,8 @@ def mapping_of(verdicts: Iterable[Verdict]) -> list[str]:
 
 def _committed_log(history: History, recording: Recording, conditions: Conditions) -> Verdict:
     log = LogOfWrites(history, recording, conditions)
-    summary, warnings = _as_far_as_decided(
-        f"the order of the committed log fits {count(len(log.acknowledged), 'acknowledged write')} and their reads",
-        "each write was committed before its answer",
-        conditions,
-    )
+    figures = {"writes": count(len(log.acknowledged), "acknowledged write")}
+    summary, undecided = _as_far_as_decided(_OF_WRITES, figures, conditions)
     vacuous = _why_vacuous(COMMITTED_LOG, recording)
     operations = (sent.entry.operation for sent in reversed(recording.reigns.sent.values()))
     example = next(filter(None, operations), None)
@@ -144,24 +159,41 @@ def _committed_log(history: History, recording: Recording, conditions: Condition
         f" ({f!r}, key, …, value) for it, and last returned {example!r}"
         for f, call in log.unmatched.items()
     ]
-    return conclude(
+    verdict = conclude(
         COMMITTED_LOG,
         summary,
         anomalies=_in_order(log.anomalies()),
         unknown=_gaps(recording) + ([] if vacuous else unmatched),
         vacuous=vacuous or ([] if log.acknowledged else ["no write was acknowledged"]),
         evidence={"acknowledged": len(log.acknowledged), "committed": len(recording.reigns.committed)},
-        warnings=warnings,
     )
+    return _with_limits(verdict, undecided)
 
 
-def _as_far_as_decided(holds: str, holds_if_fixed: str, conditions: Conditions) -> tuple[str, list[str]]:
-    """Return what a pass says, and a warning about the rules that a change of members leaves undecided."""
-    if not holds_if_fixed:
+def _as_far_as_decided(
+    checker: _Checker, figures: dict[str, str], conditions: Conditions
+) -> tuple[str, list[limits.Limit]]:
+    """Return what a pass says, and what a change of members leaves undecided."""
+    holds = checker.holds.format_map(figures)
+    if not checker.holds_if_fixed:
         return holds, []
-    if conditions.why_not_fixed:
-        return holds, [f"undecided whether {holds_if_fixed}, since {conditions.why_not_fixed}"]
-    return f"{holds}; {holds_if_fixed}", []
+    undecided = list(limits.of_members(checker.holds_if_fixed, checker.needs_fixed, conditions))
+    return holds if undecided else f"{holds}; {checker.holds_if_fixed}", undecided
+
+
+def _with_limits(verdict: Verdict, undecided: list[limits.Limit]) -> Verdict:
+    """Return a verdict that names what is undecided. It does not pass if the user can tell what is missing."""
+    if not undecided:
+        return verdict
+    anomalies = sorted({anomaly for limit in undecided for anomaly in limit.anomalies})
+    evidence = verdict.evidence | {"undecided": anomalies}
+    unanswered = [str(limit) for limit in undecided if limit.remedy]
+    if verdict.valid is Validity.YES and unanswered:
+        return conclude(verdict.checker, "", unknown=unanswered, evidence=evidence, warnings=verdict.warnings)
+
+    texts = list(map(str, undecided))
+    summary = "; ".join([verdict.summary, *texts]) if verdict.valid is Validity.YES else verdict.summary
+    return replace(verdict, summary=summary, evidence=evidence, warnings=(*texts, *verdict.warnings))
 
 
 def _in_order(anomalies: Iterable[Anomaly]) -> list[Anomaly]:

@@ -305,6 +305,14 @@ def only_the_wiped_node_forgets_its_vote(talk, broken):
     talk.elect("c", 2)
 
 
+@twins("never-stood")
+def the_second_entry_of_a_log_that_begins_at_zero_changes_the_members(talk, broken):
+    start_again(talk)
+    entries = [Entry(1, "", is_configuration=broken), Entry(1, "", is_configuration=not broken)]
+    talk.replicate("a", "bc", 1, (-1, 0), entries)
+    talk.append("a", "b", 2, (1, 1))
+
+
 def write(talk, value, index, f="write", *, is_early=False):
     talk.op("invoke", f, ["k", value])
     request = talk.append("a", "b", 1, (index - 1, 1), [Entry(1, "", operation=(f, "k", str(value)))])
@@ -388,7 +396,12 @@ def test_a_recording_without_an_election_is_vacuous():
 
 def test_a_pass_claims_no_majority_if_the_members_changed():
     verdict = Talk(fixed_members=False).verdicts()["single-leader"]
-    assert verdict.summary == "one leader per term in 1 term"
+    assert verdict.valid == "yes"
+    assert verdict.summary == (
+        "one leader per term in 1 term; undecided whether a majority elected each leader, since the members are not"
+        " fixed"
+    )
+    assert verdict.evidence["undecided"] == ["never-stood", "no-majority"]
     assert "undecided whether a majority elected each leader" in verdict.warnings[0]
     assert "committed-log was not checked" in verdict.warnings[1]
 
@@ -414,3 +427,52 @@ def test_replies_that_were_never_read_blame_nobody(are_refused, validity):
     verdict = talk.verdicts()["leader-completeness"]
     assert verdict.valid == validity
     assert ("no reply that accepts AppendEntries was read" in verdict.summary) is not are_refused
+
+
+def founded(**setup):
+    talk = Talk(**setup)
+    talk.elect("c", 2)
+    del talk.lines[1:3]
+    return talk
+
+
+def joined(**setup):
+    return Talk(membership_call="/join", **setup)
+
+
+@pytest.mark.parametrize("begin", [founded, joined])
+@pytest.mark.parametrize("checker", ["single-leader", "leader-completeness"])
+def test_a_mere_sign_of_other_members_is_no_pass(begin, checker):
+    verdict = begin().verdicts()[checker]
+    assert verdict.valid == "unknown"
+    assert "write Raft(…, fixed_members=False)" in verdict.summary
+    assert begin(fixed_members=False).verdicts()[checker].valid == "yes"
+
+
+@pytest.mark.parametrize("begin", [founded, joined])
+def test_an_entry_that_sets_the_members_explains_such_a_sign(begin):
+    talk = begin()
+    talk.append("a", "b", 1, (1, 1), [Entry(1, "", is_configuration=True)])
+    assert validities(talk) == {"yes"}
+
+
+def test_entries_whose_command_was_not_read_are_no_pass():
+    talk = Talk(unread_field="body")
+    verdict = talk.verdicts()["log-matching"]
+    assert verdict.valid == "unknown"
+    assert 'fields={"Entry.body": "command"}' in verdict.summary
+    talk.append("a", "b", 1, (1, 1), [Entry(1, "x")])
+    assert talk.verdicts()["log-matching"].summary == "2 entries were the same whenever a leader sent them"
+
+
+@pytest.mark.parametrize(("match_index", "undecided"), [(1, None), (None, ["vote-for-less"])])
+def test_a_pass_says_what_replies_without_requests_leave_undecided(match_index, undecided):
+    talk = Talk()
+    start_again(talk)
+    talk.append("a", "b", 1, (0, 0), [1])
+    talk.tell("b", "a", AppendEntriesReply(1, True, match_index))
+    talk.append("a", "b", 1, (1, 1), commit=1)
+    verdicts = talk.verdicts()
+    assert "undecided whether a running node went back on a term" in verdicts["monotone"].summary
+    assert verdicts["leader-completeness"].evidence.get("undecided") == undecided
+    assert "undecided" not in Talk().verdicts()["monotone"].summary

@@ -199,3 +199,18 @@ def test_an_empty_command_equals_one_that_is_left_out():
     )
     assert empty == left_out
     assert other != left_out
+
+
+@pytest.mark.parametrize(
+    ("fields", "unread"), [({}, "body"), ({"Entry.body": "command"}, ""), ({"Entry.body": None}, "")]
+)
+def test_a_field_that_may_hold_the_command_is_noted(fields, unread):
+    wire, _ = _entries(Raft(fields=fields), {"term": 1}, {"term": 1, "applied": True, "body": "x"})
+    assert wire.lines(Setup)[0].unread_field == unread
+
+
+@pytest.mark.parametrize(("calls", "noted"), [({}, "/rpc members"), ({"/rpc members": None}, "")])
+def test_a_call_that_may_change_the_members_is_noted_unless_it_is_ignored(calls, noted):
+    (setup,) = Wire(Raft(calls=calls)).carry(post("/rpc", {"type": "members"}, {})).lines(Setup)
+    assert setup.membership_call == noted
+    assert setup.fixed_members
