@@ -24,7 +24,7 @@ class Replication:
     """
 
     def __init__(self, recording: Recording) -> None:
-        self._recording = recording
+        self._voters = recording.setup.voters
         # Both lists grow. From each time on, all entries up to the index may be committed.
         self._indices: list[int] = []
         self._times_ns: list[int] = []
@@ -43,14 +43,14 @@ class Replication:
 
     def earliest_commit_ns(self, index: int) -> float:
         """Return when an index could first be committed, or infinity if it never could."""
-        if len(self._recording.setup.voters) == 1:
+        if len(self._voters) == 1:
             return 0
         position = bisect_left(self._indices, index)
         return self._times_ns[position] if position < len(self._indices) else math.inf
 
     def _safe_index(self, reign: Reign, match_indices: dict[str, int]) -> int:
         """Return the highest index that a leader may commit. An older entry is safe too once every voter has it."""
-        voters = self._recording.setup.voters
+        voters = self._voters
         indices = [match_indices.get(voter, -1) for voter in voters if voter != reign.leader]
         indices.append(max(match_indices.values()))  # The leader has whatever it has sent.
         indices.sort(reverse=True)
@@ -65,7 +65,7 @@ def commit_needs_majority(recording: Recording, conditions: Conditions) -> Itera
     An acknowledgement is seen before the leader reads it. A new leader inherits its commit index, so the majority may
     be that of another term. Entries from before the first election may have been committed from the start.
     """
-    replication = Replication(recording)
+    replication = recording.once(Replication)
     claims = (message.body for message, _ in recording.ballots if isinstance(message.body, RequestVote))
     initial_index = next((claim.last_log_index for claim in claims), 0)
     for reign in recording.reigns:

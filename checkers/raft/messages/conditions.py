@@ -49,7 +49,7 @@ class Conditions:
             # An exit is noticed late, and maintenance in the background records none.
             restarts_ns.append(0)
         return cls(
-            whole_until_ns=min([recording.end_ns or 0, *(gap.time_ns for gap in recording.gaps)]),
+            whole_until_ns=recording.whole_until_ns,
             fixed_until_ns=fixed_until_ns,
             why_not_fixed=why_not_fixed,
             is_only_suspected=bool(signs) and not changes,

@@ -9,6 +9,7 @@ import math
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
+from copy import copy
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -136,7 +137,7 @@ class _Refusals:
 def acknowledged_entries_stay(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
     """Find nodes that refuse entries, or stand for election, as if they lacked what they had acknowledged."""
     refusals = _Refusals(recording)
-    for promise, follower, message, request in _bound_messages(recording, conditions):
+    for promise, follower, message, request in recording.once(_bound_messages):
         if request is None:
             anomaly = _understated_log(promise, message, recording.numbering)
         else:
@@ -150,7 +151,7 @@ def vote_needs_current_log(recording: Recording, conditions: Conditions) -> Iter
 
     A vote of the promise's own term is not judged, since it may only repeat one from before the promise.
     """
-    for promise, _, vote, request in _bound_messages(recording, conditions):
+    for promise, _, vote, request in recording.once(_bound_messages):
         if request is None or not isinstance(request.body, RequestVote) or not is_accepted(vote):
             continue
         claim = request.body
@@ -210,10 +211,8 @@ def _ending(claim: RequestVote) -> str:
     return f"ends with entry {claim.last_log_index} of term {claim.last_log_term}"
 
 
-def _bound_messages(
-    recording: Recording, conditions: Conditions
-) -> Iterator[tuple[_Promise, _Follower, Message, Message | None]]:
-    """Yield each candidacy, vote and refusal with the promise that bound its sender, and with its request.
+def _bound_messages(recording: Recording) -> list[tuple[_Promise, _Follower, Message, Message | None]]:
+    """Return each candidacy, vote and refusal with its sender's promise and state at that time, and with its request.
 
     A reply is bound only by what was promised before its request was seen, since requests overtake each other.
     A vote that is a call of its own answers one of its candidate's requests in that term, so it gets the best of them.
@@ -225,10 +224,10 @@ def _bound_messages(
     }
     followers: dict[str, _Follower] = defaultdict(_Follower)
     promised_before: dict[int, _Promise | None] = {}  # by the id of a request
-    best_claims = recording.best_claims
+    bound: list[tuple[_Promise, _Follower, Message, Message | None]] = []
     for message, request in recording.messages:
-        if message.seen_ns >= conditions.whole_until_ns:
-            return
+        if message.seen_ns >= recording.whole_until_ns:
+            break
         body = message.body
         sender = followers[message.sender]
         if isinstance(body, (AppendEntries, InstallSnapshot)):
@@ -243,15 +242,16 @@ def _bound_messages(
             followers[message.receiver].note_election(body.term)
             promised_before[id(message)] = followers[message.receiver].promise
             if sender.promise:
-                yield sender.promise, sender, message, None
+                bound.append((sender.promise, copy(sender), message, None))
         elif isinstance(body, AppendEntriesReply) and body.success:
             sender.note_success(body, _promise_in(recording, message, body, request), is_paired=bool(request))
         elif request is None:
-            candidacy = best_claims.get((message.receiver, body.term))
+            candidacy = recording.best_claims.get((message.receiver, body.term))
             if candidacy and sender.promise and is_accepted(message):
-                yield sender.promise, sender, message, candidacy
+                bound.append((sender.promise, copy(sender), message, candidacy))
         elif (promise := promised_before.pop(id(request), None)) and promise.term == sender.term:
-            yield promise, sender, message, request
+            bound.append((promise, copy(sender), message, request))
+    return bound
 
 
 def _promise_in(

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from operator import attrgetter
 from pathlib import Path
+from typing import Any, TypeVar, cast
 
 from crosswind._raft_messages import (
     MESSAGES_FILE,
@@ -34,6 +35,7 @@ _REQUEST_TYPES: dict[type, type] = {
 }
 # A message, and the request that it answers. That is None for a request, and for a reply whose request is not known.
 Paired = tuple[Message, Message | None]
+_Result = TypeVar("_Result")
 
 
 class Recording:
@@ -41,12 +43,19 @@ class Recording:
 
     def __init__(self, read: Callable[[], Iterable[Line]]) -> None:
         self._read = read
+        self._results: dict[object, Any] = {}
 
     @classmethod
     def of_run(cls, directory: Path) -> Recording | None:
         """Return the recording in a run's directory, or None if the run has none."""
         path = directory / MESSAGES_FILE
         return cls(partial(_read_lines, path)) if path.exists() else None
+
+    def once(self, compute: Callable[[Recording], _Result]) -> _Result:
+        """Return `compute(self)`, which is computed only for the first of the checkers that need it."""
+        if compute not in self._results:
+            self._results[compute] = compute(self)
+        return cast(_Result, self._results[compute])
 
     @cached_property
     def _lines(self) -> list[Line]:
@@ -73,6 +82,11 @@ class Recording:
     @cached_property
     def end_ns(self) -> int | None:
         return next((line.time_ns for line in reversed(self._lines) if isinstance(line, End)), None)
+
+    @cached_property
+    def whole_until_ns(self) -> int:
+        """Return the time before which the recording has every message that a node received."""
+        return min([self.end_ns or 0, *(gap.time_ns for gap in self.gaps)])
 
     @cached_property
     def messages(self) -> list[Paired]:

@@ -41,7 +41,7 @@ class LogOfWrites:
         self._conditions = conditions
         self._sent = recording.reigns.sent
         self._committed = recording.reigns.committed
-        self._replication = Replication(recording)
+        self._replication = recording.once(Replication)
         # The (index, term) of each entry that holds a write. A retry may add a copy, which must then have no effect.
         self._copies: dict[_Write, list[tuple[int, int]]] = defaultdict(list)
         for position, sent in sorted(self._sent.items()):
