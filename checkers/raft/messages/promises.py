@@ -24,7 +24,7 @@ from crosswind._raft_messages import (
 from crosswind.checkers.raft.messages.conditions import Conditions
 from crosswind.checkers.raft.messages.numbering import Numbering
 from crosswind.checkers.raft.messages.proof import violation
-from crosswind.checkers.raft.messages.recording import Recording, is_accepted, term_of
+from crosswind.checkers.raft.messages.recording import Paired, Recording, is_accepted, term_of
 from crosswind.checkers.raft.messages.reigns import last_index, terms_in
 from crosswind.checkers.verdict import Anomaly
 
@@ -100,38 +100,39 @@ class _Refusals:
         self._has_refused_needlessly = False
 
     @cached_property
-    def _accepted(self) -> dict[tuple[str, int], list[tuple[int, Message]]]:
-        """Return {(follower, term): the time of each success that took entries, and its request}."""
-        accepted: dict[tuple[str, int], list[tuple[int, Message]]] = defaultdict(list)
-        for reply, request in self._recording.messages:
-            if (
+    def _repairs(self) -> dict[tuple[str, int], list[Paired]]:
+        """Return {(follower, term): each success that took entries, and each snapshot that was sent to it}."""
+        repairs: dict[tuple[str, int], list[Paired]] = defaultdict(list)
+        for message, request in self._recording.messages:
+            if isinstance(message.body, InstallSnapshot):
+                repairs[message.receiver, message.body.term].append((message, None))
+            elif (
                 request
                 and isinstance(request.body, AppendEntries)
                 and request.body.entries
-                and is_accepted(reply)
+                and is_accepted(message)
             ):
-                accepted[reply.sender, request.body.term].append((reply.seen_ns, request))
-        return accepted
+                repairs[message.sender, request.body.term].append((message, request))
+        return repairs
 
     def judge(self, refusal: Message, append: AppendEntries, *, may_have_compacted: bool) -> bool:
         """Return whether the entry was lost, and remember if the system refuses for other reasons too.
 
-        A node that next takes entries after the refused one still had it, and was only busy. A node that next takes
+        A node that next takes entries after the refused one still had it, and was only busy. A process that next takes
         entries after an earlier one has no snapshot that covers the refused one.
         """
-        accepted = self._accepted[refusal.sender, append.term]
-        position = bisect_right(accepted, refusal.seen_ns, key=lambda success: success[0])
-        if position == len(accepted):
+        repairs = self._repairs[refusal.sender, append.term]
+        position = bisect_right(repairs, refusal.seen_ns, key=lambda repair: repair[0].seen_ns)
+        reply, request = repairs[position] if position < len(repairs) else (refusal, None)
+        if request is None or not isinstance(request.body, AppendEntries):
             return not (may_have_compacted or self._has_refused_needlessly)
-
-        _, request = accepted[position]
-        assert isinstance(request.body, AppendEntries)
         if request.body.prev_log_index >= append.prev_log_index:
             self._has_refused_needlessly = True
             return False
+
+        came_later = request.seen_ns > refusal.seen_ns and reply.sender_boot == refusal.sender_boot
         # A follower may accept the start of the log, whatever its snapshot covers.
-        has_gone_back = request.seen_ns > refusal.seen_ns and request.body.prev_log_term > 0
-        return has_gone_back or not may_have_compacted
+        return not may_have_compacted or (came_later and request.body.prev_log_term > 0)
 
 
 def acknowledged_entries_stay(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:

@@ -313,6 +313,16 @@ def the_second_entry_of_a_log_that_begins_at_zero_changes_the_members(talk, brok
     talk.append("a", "b", 2, (1, 1))
 
 
+@twins("log-lost")
+def an_older_snapshot_explains_that_earlier_entries_are_taken(talk, broken):
+    talk.replicate("a", "bc", 1, (1, 1), [1, 1])
+    talk.append("a", "b", 1, (3, 1), [1], commit=3)
+    talk.answer(talk.append("a", "b", 1, (3, 1), [1], commit=3), yes=False)
+    if not broken:
+        talk.send("a", "b", InstallSnapshot(1, 2, 1))
+    talk.replicate("a", "b", 1, (2, 1), [1, 1], commit=3)
+
+
 def write(talk, value, index, f="write", *, is_early=False):
     talk.op("invoke", f, ["k", value])
     request = talk.append("a", "b", 1, (index - 1, 1), [Entry(1, "", operation=(f, "k", str(value)))])
