@@ -371,6 +371,19 @@ def a_delete_explains_an_empty_read(talk, broken):
     read(talk, None)
 
 
+@twins("real-time-order")
+def concurrent_writes_may_have_any_order(talk, broken):
+    talk.fault("membership", "c")
+    talk.op("invoke", "write", ["k", 7], process=1)
+    if broken:
+        talk.op("ok", "write", ["k", 7], process=1)
+    write(talk, 8, 2)
+    talk.replicate("a", "b", 1, (2, 1), [Entry(1, "", operation=("write", "k", 7))], commit=2)
+    talk.append("a", "b", 1, (3, 1), commit=3)
+    if not broken:
+        talk.op("ok", "write", ["k", 7], process=1)
+
+
 @twins("wrong-content")
 def a_list_has_the_order_of_the_log(talk, broken):
     write(talk, 7, 2, "append")
