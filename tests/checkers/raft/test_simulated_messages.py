@@ -92,6 +92,10 @@ def accept_old_terms(node, now_ns, src, request):
         Following.on_append_entries(node, now_ns, src, request)
 
 
+def answer_with_previous_term(node, request):
+    return replace(Following._acknowledgement(node, request), term=request.prev_log_term or request.term)
+
+
 SUCCESS = Applied(1, "applied", {"index": 1})
 
 
@@ -114,6 +118,7 @@ def skip_some_writes(machine, index, command, execute=StateMachine._execute):
 # {the anomaly: the class, its method, and a broken one}
 BUGS = {
     "never-stood": (RaftNode, "become_follower", keep_leading),
+    "term-fell": (RaftNode, "_acknowledgement", answer_with_previous_term),
     "old-message-obeyed": (RaftNode, "on_append_entries", accept_old_terms),
     "false-claim": (
         RaftNode,
