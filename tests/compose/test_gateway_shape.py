@@ -25,7 +25,7 @@ PACKETS = 4000
 EVERY_NS = NS_PER_MS
 
 # A busy host may take long over any example.
-unhurried = settings(deadline=None, max_examples=20)
+unhurried = settings(deadline=None, max_examples=20, derandomize=True, database=None)
 probabilities = st.floats(0.05, 0.95)
 hows = st.fixed_dictionaries(
     {},

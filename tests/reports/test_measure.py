@@ -183,4 +183,11 @@ def test_leader_changes_do_not_count_the_first_leader(saved: Callable[[str], Run
 
 
 def test_hostile_text_is_only_text(saved: Callable[[str], Run]) -> None:
-    assert any(op.node == HOSTILE for op in saved("hostile").history.ops)
+    """It changes no figure. It is not escaped here, because the page would then escape it twice."""
+    measured = measure(saved("hostile").history)
+    assert measured.problem is None
+    assert measured.counts == measure(saved("good").history).counts
+    [completion] = [
+        call.completion for call in measured.calls if call.completion and call.completion.node == HOSTILE
+    ]
+    assert completion.error == HOSTILE

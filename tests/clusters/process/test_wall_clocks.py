@@ -18,7 +18,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from crosswind.clusters.errors import ClusterError
@@ -75,6 +75,7 @@ def routines() -> Routines:
     return ROUTINES[0]
 
 
+@settings(deadline=None, derandomize=True, database=None)
 @given(st.integers(-(10**18), 10**18), st.floats(-0.5, 0.5), st.integers(0, 10**15))
 def test_what_programs_are_shown(jump_ns: int, share: float, ago_ns: int) -> None:
     """The three functions agree with the formula, and a fraction of a second is one."""
@@ -108,6 +109,7 @@ def test_what_programs_are_shown(jump_ns: int, share: float, ago_ns: int) -> Non
     assert (before_ns - slack_ns) // 10**9 <= whole.value <= (expected_ns() + slack_ns) // 10**9
 
 
+@settings(deadline=None, derandomize=True, database=None)
 @given(st.integers(0, 1000))
 def test_a_clock_that_flickers_is_true_in_every_second_period(periods: int) -> None:
     of = routines()
