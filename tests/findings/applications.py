@@ -72,6 +72,11 @@ class Site:
         self.db.execute("drop function fail cascade")
 
 
+def path_from(variable):
+    """Return the path that an environment variable gives, or skip the test."""
+    return os.environ.get(variable) or pytest.skip(f"{variable} is not set")
+
+
 def shows(race, tries=40):
     """Repeat a race, and print how often it went wrong."""
     count = sum(bool(race()) for _ in range(tries))
@@ -81,8 +86,8 @@ def shows(race, tries=40):
 
 @pytest.fixture(scope="module")
 def healthchecks():
-    checkout = os.environ["HEALTHCHECKS"]
-    python = os.environ["HEALTHCHECKS_PYTHON"]
+    checkout = path_from("HEALTHCHECKS")
+    python = path_from("HEALTHCHECKS_PYTHON")
     with plain_app() as app:
         (app.directory / "trial_settings.py").write_text(SETTINGS)
         env = {"DB": "postgres", "DB_NAME": "postgres", "DB_HOST": "127.0.0.1"}
@@ -190,13 +195,14 @@ def test_an_interrupted_add_leaves_a_check_without_notifications(hc):
 
 @pytest.fixture(scope="module")
 def miniflux():
+    program = path_from("MINIFLUX")
     with plain_app() as app:
         (app.directory / "feed.xml").write_text(FEED)
         app.start([sys.executable, "-m", "http.server", "-b", "127.0.0.1", app.address("site").port])
         env = {"DATABASE_URL": f"postgres://postgres@{app.address('db')}/postgres?sslmode=disable"}
         env |= {"LISTEN_ADDR": app.address("web"), "ADMIN_USERNAME": "admin", "ADMIN_PASSWORD": "password"}
         env |= dict.fromkeys(("RUN_MIGRATIONS", "CREATE_ADMIN", "FETCHER_ALLOW_PRIVATE_NETWORKS"), 1)
-        app.start([os.environ["MINIFLUX"]], env)
+        app.start([program], env)
         app.wait_for("site")
         site = Site(app, {"Authorization": f"Basic {base64.b64encode(b'admin:password').decode()}"})
         with site.db:

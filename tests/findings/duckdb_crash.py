@@ -1,12 +1,13 @@
-"""Crashes one update of DuckDB at each disk call. A test that fails is a finding.
+"""Crashes one update of DuckDB at each disk call. The test that is expected to fail is a finding.
 
-pip install duckdb
-pytest -n 0 -s tests/findings/duckdb_crash.py
+pip install -r tests/findings/requirements.txt
+pytest -n 0 -s --runxfail tests/findings/duckdb_crash.py
 """
 
 import pytest
 
 import crosswind
+from tests.findings.findings import FINDING
 
 SHELL = "import duckdb, sys; db = duckdb.connect('db.duck'); print(db.execute(sys.argv[1]).fetchall()); db.close()"
 DUCKDB = crosswind.Program(
@@ -22,6 +23,6 @@ def is_old_or_new(app, key, finished):
     assert app.run("FROM t").strip() in (["[(2,)]"] if finished else ["[(1,)]", "[(2,)]"])
 
 
-@pytest.mark.parametrize("fault", ["power-off", "kill"])
+@pytest.mark.parametrize("fault", [pytest.param("power-off", marks=FINDING), "kill"])
 def test_an_update_is_atomic(fault):
     crosswind.explore(DUCKDB, update, check=is_old_or_new, faults=[fault])

@@ -1,7 +1,9 @@
-"""Reproduces the findings on applications in docs/found/found.md. A test that fails is a finding.
+"""Reproduces the findings on applications in docs/found/found.md.
 
-pip install dramatiq rq dbos DBUtils taskiq==0.12.1 taskiq-redis==1.2.2
-pytest -n 0 -s tests/findings/findings.py -k dramatiq
+A test that is expected to fail is a finding, and the others show remedies. `--runxfail` prints the failures.
+
+pip install -r tests/findings/requirements.txt
+pytest -n 0 -s --runxfail tests/findings/findings.py -k dramatiq
 """
 
 import asyncio
@@ -15,6 +17,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import crosswind
+
+FINDING = pytest.mark.xfail(raises=crosswind.ExplorationFailed, strict=True, reason="a known finding")
 
 
 class Store:
@@ -43,6 +47,7 @@ def dramatiq_job(app, key):
     app.eventually(done.exists, within_s=20)
 
 
+@FINDING
 def test_dramatiq():
     crosswind.explore(Worker("dramatiq dramatiq_worker -p1 -t1", "ready for action"), dramatiq_job)
 
@@ -56,7 +61,9 @@ def rq_job(app, key):
     app.eventually(done.exists, within_s=90)  # RQ waits a minute before it gives up on a fetched job
 
 
-@pytest.mark.parametrize("queues", ["default low", "default"], ids=["two_queues", "one_queue"])
+@pytest.mark.parametrize(
+    "queues", [pytest.param("default low", marks=FINDING), "default"], ids=["two_queues", "one_queue"]
+)
 def test_rq(queues):
     worker = Worker(
         "rq worker -u redis://{db} --maintenance-interval 1 --worker-ttl 17 " + queues, "Listening on"
@@ -74,6 +81,7 @@ def dbos_job(app, key):
     app.eventually(done.exists, within_s=20)
 
 
+@FINDING
 def test_dbos():
     address = "postgresql://postgres@{db}/postgres"
     worker = Worker("{python} -m dbos_worker", "worker is ready", crosswind.Postgres, address)
@@ -87,14 +95,15 @@ def taskiq_job(app, key):
     app.eventually(done.exists, within_s=10)
 
 
+@FINDING
 def test_taskiq():
     worker = Worker("{python} -m taskiq worker taskiq_worker:broker --workers 1", "Listening started")
     crosswind.explore(worker, taskiq_job, "crash", repeats=1)
 
 
+@FINDING
+@pytest.mark.skipif(redis.__version__ != "4.5.1", reason="this bug needs redis==4.5.1")
 def test_redis_py_late_reply():
-    """It fails with redis==4.5.1."""
-
     async def two_users(app, key):
         users = [f"{key}-ann", f"{key}-bob"]
         redis.Redis(app.address("db", direct=True).host).mset({user: user for user in users})
@@ -106,7 +115,11 @@ def test_redis_py_late_reply():
     crosswind.explore(Store, two_users, "late-reply")
 
 
-@pytest.mark.parametrize("options", [{}, {"retry": Retry(NoBackoff(), 0)}], ids=["default", "no_retries"])
+@pytest.mark.parametrize(
+    "options",
+    [pytest.param({}, marks=FINDING), {"retry": Retry(NoBackoff(), 0)}],
+    ids=["default", "no_retries"],
+)
 def test_redis_py_counter(options):
     def count(app, key):
         with suppress(redis.ConnectionError):
@@ -116,7 +129,7 @@ def test_redis_py_counter(options):
     crosswind.explore(Store, count, "lose-reply")
 
 
-@pytest.mark.parametrize("timeout", [None, 1])
+@pytest.mark.parametrize("timeout", [pytest.param(None, marks=FINDING), 1])
 def test_redis_py_lock(timeout):
     def acquire(app, key):
         assert redis.Redis(app.address("db").host).lock(key, timeout).acquire(blocking_timeout=5)
@@ -124,7 +137,7 @@ def test_redis_py_lock(timeout):
     crosswind.explore(Store, acquire, "lose-reply")
 
 
-@pytest.mark.parametrize("begin", [False, True], ids=["default", "begin"])
+@pytest.mark.parametrize("begin", [pytest.param(False, marks=FINDING), True], ids=["default", "begin"])
 def test_dbutils(begin):
     import pymysql
     from dbutils.pooled_db import PooledDB
@@ -149,7 +162,7 @@ def test_dbutils(begin):
     crosswind.explore(Ledger, write_both_or_neither, "lose-reply,error-reply")
 
 
-@pytest.mark.parametrize("confirms", [False, True], ids=["default", "confirms"])
+@pytest.mark.parametrize("confirms", [pytest.param(False, marks=FINDING), True], ids=["default", "confirms"])
 def test_celery_publisher(confirms):
     from celery import Celery
 
@@ -165,6 +178,7 @@ def test_celery_publisher(confirms):
     crosswind.explore(Shop(late=True), order, "lose-request", only="client -> mq")
 
 
+@FINDING
 def test_kombu():
     from celery import Celery
     from kombu import pools

@@ -1,10 +1,9 @@
 """Finds the races of docs/found/found.md and examples/races, and repeats each ten times. No twin may raise an alarm.
 
-pip install 'django<5.3' django-oauth-toolkit==3.4.2 django-oscar==4.2.1 django-treebeard==7.0.3 django-mptt==0.23.1
-pip install django-constance==4.5.0 django-hierarkey==2.0.2 djangorestframework asyncpg rq==1.10.1
+pip install -r tests/findings/requirements.txt
 pytest -n 0 -s tests/findings/races.py -k oauth
 
-RQ's twin is the same scenario after `pip install rq==3.1.0`.
+RQ's race needs `pip install rq==1.10.1`. Its twin is the same scenario with the RQ of requirements.txt.
 """
 
 import importlib.metadata

@@ -3,6 +3,7 @@
 pytest -n 0 -s tests/findings/races_by_stress.py -k oauth
 """
 
+import importlib.metadata
 import random
 import sys
 import time
@@ -38,6 +39,8 @@ def slow_down_queries():
 @pytest.mark.parametrize("name", CASES)
 def test_the_race_happens(name, request):
     scenario, said = CASES[name]
+    if name == "rq" and importlib.metadata.version("rq") != "1.10.1":
+        pytest.skip("this race needs rq==1.10.1")
     if name == "hierarkey":
         request.addfinalizer(slow_down_queries())
     with plain_app() as app:

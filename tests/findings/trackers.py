@@ -13,7 +13,7 @@ from functools import partial
 import pytest
 
 from benchmarks.stress import plain_app
-from tests.findings.applications import Site, shows
+from tests.findings.applications import Site, path_from, shows
 
 SETTINGS = """
 import os
@@ -67,7 +67,7 @@ ENABLED = false
 
 @pytest.fixture(scope="module")
 def desk():
-    django = [os.environ["HELPDESK_PYTHON"], "-m", "django"]
+    django = [path_from("HELPDESK_PYTHON"), "-m", "django"]
     with plain_app() as app:
         (app.directory / "trial_settings.py").write_text(SETTINGS)
         (app.directory / "trial_urls.py").write_text(URLS)
@@ -132,13 +132,14 @@ def test_a_comment_erases_a_resolution(desk):
 
 
 def test_an_acknowledged_comment_is_missing_from_the_feed():
+    program = path_from("GITEA")
     user = "nobody" if os.geteuid() == 0 else None  # Gitea refuses to run as root
     with plain_app() as app:
         ini = app.directory / "app.ini"
         env = {"HOME": str(app.directory)}
         ini.write_text(INI.format(user=app.directory.owner(), web=app.address("web"), db=app.address("db")))
         os.chown(ini, app.directory.stat().st_uid, -1)
-        gitea = [os.environ["GITEA"], "-w", app.directory, "-c", ini]
+        gitea = [program, "-w", app.directory, "-c", ini]
         account = "--username ann --password secret123 --email ann@example.org --must-change-password=false"
         for command in ("migrate", f"admin user create {account}"):
             subprocess.run(
