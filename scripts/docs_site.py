@@ -23,12 +23,13 @@ _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +", re.MULTILINE)
 _EXAMPLE = re.compile(r"(?<=\n\n)((?: {4}.*\n\n?)+)")
 # On a phone, the theme would break a name in a table at any letter. Without that, the table scrolls.
 _STYLE = ".md-typeset td code { word-break: normal; }\n"
-# The script keeps the "#section" of the address. A browser without scripts follows the refresh.
+# The script keeps the "#section" of the address, unless the page has become a section itself.
+# A browser without scripts follows the refresh.
 _REDIRECT = """\
 <!doctype html>
 <meta charset="utf-8">
 <title>This page has moved</title>
-<script>location.replace("{address}" + location.hash)</script>
+<script>location.replace("{address}"{old_section})</script>
 <noscript><meta http-equiv="refresh" content="0; url={address}"></noscript>
 <a href="{address}">This page has moved.</a>
 """
@@ -61,18 +62,23 @@ def redirects() -> dict[str, str]:
     """Return the HTML for each old address of the site. Raises ValueError if one would lead to no page."""
     moves = tomllib.loads((ROOT / "docs/redirects.toml").read_text(encoding="utf-8"))
     pages = {}
-    for old_page, new_page in moves.items():
+    for old_page, new_location in moves.items():
+        new_page, _, section = new_location.partition("#")
         if not (ROOT / "docs" / new_page).is_file():
             raise ValueError(f"docs/redirects.toml leads from {old_page} to {new_page}, which does not exist")
         old_address = _address(old_page)
         link = posixpath.relpath(_address(new_page), posixpath.dirname(old_address))
-        pages[old_address] = _REDIRECT.format(address=link)
+        if section:
+            pages[old_address] = _REDIRECT.format(address=f"{link}#{section}", old_section="")
+        else:
+            pages[old_address] = _REDIRECT.format(address=link, old_section=" + location.hash")
     return pages
 
 
 def _address(page: str) -> str:
-    """Return where the site has a page of docs/."""
-    return File(f"docs/{page}", src_dir=None, dest_dir="", use_directory_urls=False).dest_uri
+    """Return where the site has a page, whose path starts at docs/."""
+    path = posixpath.normpath(f"docs/{page}")
+    return File(path, src_dir=None, dest_dir="", use_directory_urls=False).dest_uri
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:

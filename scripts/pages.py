@@ -1,12 +1,12 @@
-"""Write the generated parts of the docs: the table of findings, what their saved runs show, and the tables of workloads
-and faults.
+"""Write the generated parts of the docs: the table of bugs, what their saved runs show, and the tables of flags,
+workloads and faults.
 
     python scripts/pages.py                                          # writes them all
     python scripts/pages.py --add reports/runs/latest nats-lost-update
 
-A finding is a page docs/found/NAME.md. Its title is "SYSTEM VERSION: what broke", and its second line is
-<!-- KIND: FAULTS -->. --add begins such a page for a run that failed, and saves what the verdict rests on in
-docs/found/NAME/.
+A bug has a page docs/found/NAME.md. Its title is "SYSTEM VERSION: what broke", and its second line is
+<!-- bug: FAULTS -->. --add begins such a page for a run that failed, and saves what the verdict rests on in
+docs/found/NAME/. If the behaviour is unclear or documented, delete the page, and add a row to docs/found/found.md.
 
     python scripts/pages.py --picture nats-power-loss                # draws docs/start/report.png, with chromium
 """
@@ -42,28 +42,9 @@ DOCS = Path(__file__).resolve().parents[1] / "docs"
 FOUND = DOCS / "found"
 READ_OPERATIONS = ("read", "generate", "poll")
 NEW_PAGE_TEMPLATE = (
-    "# SYSTEM VERSION: what broke\n<!-- unclear: {} -->\n\nWhat the system promises, and where it says so.\n"
+    "# SYSTEM VERSION: what broke\n<!-- bug: {} -->\n\nWhat the system promises, and where it says so.\n"
 )
 SAVED_RUN_HEADING = "\n## The saved run\n"
-FOUND_INTRO = """\
-# Found with Crosswind
-
-<!-- Written by scripts/pages.py from docs/found. -->
-Crosswind has shown each of these failures in a real database, library or application, on one machine. Many were
-known before, and not all of them are bugs. Each page says what happened, and what is known about it.
-[Runs and hunts](../benchmarks/systems.md) also lists the tests that passed.
-
-The last column names the fault that caused the failure. It is either
-[a fault of nodes and networks](../reference/faults.md),
-or [a fault at one request](../reference/explore.md#the-faults).
-`race` means concurrent requests, and `none` means that no fault was needed.
-Run the commands on these pages in a clone of the repository.
-"""
-FOUND_HEADINGS = {
-    "bug": "## Bugs\n\nIn each of these cases, the system does not do what it promises.",
-    "unclear": "## Unclear\n\nThese may be intended, but we know of no documentation that clearly allows them.",
-    "documented": "## Documented behaviour\n\nThese are not bugs, because the documentation allows them.",
-}
 
 # The columns of the table of faults.
 HEADINGS = {
@@ -199,22 +180,25 @@ def draw(name: str) -> Path:
 
 
 def found_page() -> str:
-    """Return the page, with a table for each kind of finding."""
-    rows: dict[str, list[str]] = {kind: [] for kind in FOUND_HEADINGS}
+    """Return the page with its first table as it should be: a row for each bug's page."""
+    rows = []
     for page in FOUND.glob("*.md"):
         if page.name == "found.md":
             continue
-        header = re.match(r"# (.+?): (.+)\n<!-- (\w+): (.+) -->\n", page.read_text(encoding="utf-8"))
-        if not header or header[3] not in rows:
+        header = re.match(r"# (.+?): (.+)\n<!-- bug: (.+) -->\n", page.read_text(encoding="utf-8"))
+        if not header:
             raise ValueError(f"{page}: expected '# SYSTEM: what broke', and below it '<!-- bug: crash -->'")
-        system, what_broke, kind, fault = header.groups()
-        rows[kind].append(f"| {system} | [{what_broke}]({page.name}) | {fault} |\n")
+        system, what_broke, fault = header.groups()
+        rows.append(f"| {system} | [{what_broke}]({page.name}) | {fault} |\n")
 
-    text = FOUND_INTRO
-    for kind, heading in FOUND_HEADINGS.items():
-        text += f"\n{heading}\n\n| system | what broke | fault |\n|---|---|---|\n"
-        text += "".join(sorted(rows[kind], key=str.lower))
-    return text
+    table = "| system | what broke | fault |\n|---|---|---|\n" + "".join(sorted(rows, key=str.lower))
+    return _with_first_table(FOUND / "found.md", table)
+
+
+def _with_first_table(page: Path, table: str) -> str:
+    """Return the text of a page, with this table in place of its first one."""
+    text = page.read_text(encoding="utf-8")
+    return re.sub(r"(^\|.*\n)+", lambda _: table, text, count=1, flags=re.MULTILINE)
 
 
 def finding_page(name: str) -> str:
@@ -248,8 +232,7 @@ def workloads_page() -> str:
         for name, workload in WORKLOADS.items()
     ]
     table = "| `--workload` | for | finds | a PASS means |\n|---|---|---|---|\n" + "".join(rows)
-    text = (DOCS / "reference/workloads.md").read_text(encoding="utf-8")
-    return re.sub(r"(^\|.*\n)+", lambda _: table, text, count=1, flags=re.MULTILINE)
+    return _with_first_table(DOCS / "reference/workloads.md", table)
 
 
 def faults_table() -> str:
@@ -317,6 +300,7 @@ PAGES |= {
 } | {
     f"found/{run.parent.name}.md": partial(finding_page, run.parent.name)
     for run in sorted(FOUND.glob("*/run.json"))
+    if run.parent.with_suffix(".md").exists()
 }
 
 if __name__ == "__main__":

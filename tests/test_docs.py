@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import inspect
 import re
+import tomllib
 from pathlib import Path
 from textwrap import dedent
 
@@ -16,10 +17,11 @@ from crosswind.harness.adapters.system import subject
 from crosswind.harness.cli import COMMANDS, main
 from crosswind.harness.plugin.options import OPTIONS
 from crosswind.nemesis import NEMESES
+from crosswind.reports.stored.record import load
 from crosswind.system import SYSTEMS
 from crosswind.system.orchestrator.mutants import MUTANTS
 from crosswind.workloads import WORKLOADS
-from scripts.pages import PAGES
+from scripts.pages import FOUND, PAGES, judged
 
 ROOT = Path(__file__).parent.parent
 README = (ROOT / "README.md").read_text(encoding="utf-8")
@@ -78,8 +80,29 @@ def test_the_readme_shows_what_judge_prints(tmp_path, capsys):
 
 
 def anchors(page):
-    headings = re.findall(r"^#+ (.*)", page.read_text(encoding="utf-8"), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+    text = page.read_text(encoding="utf-8")
+    headings = re.findall(r"^#+ (.*)", text, re.MULTILINE)
+    of_rows = set(re.findall(r'<a id="(.*?)">', text))
+    return of_rows | {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+
+
+def test_each_redirect_leads_to_a_section_that_exists():
+    moves = tomllib.loads((ROOT / "docs/redirects.toml").read_text(encoding="utf-8"))
+    for old_page, new_location in moves.items():
+        new_page, _, section = new_location.partition("#")
+        assert not (ROOT / "docs" / old_page).exists()
+        assert not section or section in anchors(ROOT / "docs" / new_page), new_location
+
+
+@pytest.mark.parametrize(
+    "name",
+    sorted(run.parent.name for run in FOUND.glob("*/run.json") if f"found/{run.parent.name}.md" not in PAGES),
+)
+def test_a_saved_run_without_a_page_still_fails_and_has_a_row(name):
+    run = load(FOUND / name)
+    judged(run)  # It raises if the checkers find nothing wrong.
+    [row] = re.findall(rf'^\| <a id="{name}">.*', (FOUND / "found.md").read_text("utf-8"), re.MULTILINE)
+    assert f"`{run.meta['command']}`" in row
 
 
 def test_links_lead_somewhere_and_every_page_has_one():

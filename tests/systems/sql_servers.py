@@ -4,7 +4,7 @@ import crosswind
 from crosswind.system.libraries import library
 from crosswind.system.sql import example
 
-# Without a binary log, InnoDB shows a commit before it is durable (docs/found/innodb-early-read.md).
+# Without a binary log, InnoDB shows a commit before it is durable (docs/found/found.md#innodb-early-read).
 LOGGED = {"db": crosswind.MySQL(log_bin="binlog", sync_binlog=1)}
 
 

@@ -23,7 +23,7 @@ def test_only_late_acknowledgements_survive_killed_workers(system, validity, kin
         plan = Plan("jobs", ("kill:worker",), 1, system=f"{EXAMPLE}:{system}", nodes=4, time_limit_s=12)
     except PlanError as missing:
         lacking("rabbitmq", "RabbitMQ and Redis", missing)
-    # Rarely, LateAcks has a stuck job too. That is a defect of Celery: docs/found/celery-stuck-chord.md.
+    # Rarely, LateAcks has a stuck job too. That is a defect of Celery: docs/found/found.md#celery-stuck-chord.
     result = run_plan(plan, tmp_path)
     assert {anomaly.kind for verdict in result.verdicts for anomaly in verdict.anomalies} == kinds
     assert result.validity == validity
