@@ -62,6 +62,7 @@ nav:
       - docs/orchestrator/cluster.md
       - docs/orchestrator/cluster-jobs.md
       - docs/orchestrator/writing-jobs.md
+      - docs/orchestrator/scheduler.md
       - docs/orchestrator/containers.md
       - docs/orchestrator/simulator.md
       - docs/orchestrator/requirements.md
@@ -118,6 +119,7 @@ nav:
           - docs/reference/raft-messages.md
           - docs/reference/workloads.md
           - docs/reference/faults.md
+          - docs/reference/network-faults.md
           - docs/reference/raft-rules.md
           - docs/reference/schedules.md
           - docs/reference/systems.md
@@ -144,11 +146,10 @@ nav:
       - docs/internals/searches.md
       - docs/internals/hunts.md
       - docs/internals/controls.md
-      - docs/internals/network-faults.md
-      - docs/internals/scheduler.md
       - ARCHITECTURE.md
       - CONTRIBUTING.md
 exclude_docs: "!.env.example"
 not_in_nav: |
+  /benchmarks/**/*.md
   /docs/benchmarks/*.md
   /docs/found/*.md

@@ -14,7 +14,6 @@ from benchmarks.baseline_clusters import ELECTION_TIMEOUT_MS, ETCD, ETCD_HEARTBE
 from benchmarks.baseline_rounds import LAST_WRITE_S, POLL_S
 from benchmarks.baseline_samples import (
     MIN_SAMPLES_ABOVE,
-    TARGET_RATIO,
     Commit,
     Failover,
     Ratio,
@@ -110,7 +109,6 @@ def page(study: Study, folder: str) -> str:
         control=_control(samples),
         busy=samples.busy_ticks / max(1, samples.busy_ticks + samples.idle_ticks),
         left_out=", ".join(left_out),
-        target=TARGET_RATIO,
         timeout_ms=ELECTION_TIMEOUT_MS,
         max_timeout_ms=2 * ELECTION_TIMEOUT_MS,
         etcd_heartbeat_ms=ETCD_HEARTBEAT_MS,
@@ -131,16 +129,16 @@ def comparison(samples: Samples) -> str:
         for values in (samples.commit_ms, samples.new_leader_ms):
             ratio = Ratio.of([(values(OURS, setting), values(ETCD, setting)) for setting in settings])
             if ratio is None:
-                cells += [TOO_FEW, ""]
+                cells.append(TOO_FEW)
             else:
-                cells += [f"{ratio.value:.2f} ({ratio.low:.2f} to {ratio.high:.2f})", ratio.target]
+                cells.append(f"{ratio.value:.2f} ({ratio.low:.2f} to {ratio.high:.2f})")
         return cells
 
     rows = [row(setting.name, [setting]) for setting in samples.settings]
     distant = [setting for setting in samples.settings if setting.commit_limit_ms]
     if len(distant) > 1:
         rows.append(row("all but 0 ms (geometric mean)", distant))
-    return _table(["round trip", "commit", "target", "new leader", "target"], rows, text_columns=5)
+    return _table(["round trip", "commit", "new leader"], rows, text_columns=3)
 
 
 def _first_commit_limit_ms(setting: Setting) -> float:

@@ -17,7 +17,6 @@ from crosswind.clusters.orchestrator.distances import CLOUDS, Distances
 
 # A quantile is printed only if so many samples lie above it. With fewer, it is little more than the slowest sample.
 MIN_SAMPLES_ABOVE = 5
-TARGET_RATIO = 1.1
 RESAMPLES = 1000
 
 
@@ -158,13 +157,6 @@ class Ratio:
         ]
         value = geometric_mean(median(ours) / median(theirs) for ours, theirs in pairs)
         return cls(value, quantile(resampled, 0.025), quantile(resampled, 0.975))
-
-    @property
-    def target(self) -> str:
-        """Say whether the whole range is on one side of the target."""
-        if self.high <= TARGET_RATIO:
-            return "met"
-        return "missed" if self.low > TARGET_RATIO else "too close to tell"
 
 
 def as_csv(kind: type[Commit | Failover], samples: Sequence[Commit | Failover]) -> str:

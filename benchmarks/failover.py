@@ -51,7 +51,7 @@ from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs
 from crosswind.clusters.orchestrator.simulator import SimCluster
 
-PAGE = Path(__file__).resolve().parents[1] / "docs" / "benchmarks" / "failover.md"
+PAGE = Path(__file__).resolve().with_suffix(".md")
 TOLERANCE = 0.25
 HEARTBEAT_S = 0.15
 SETTLED_WITHIN_S = 30.0
@@ -257,7 +257,7 @@ def main() -> int:
     parser.add_argument("--n", type=int, default=200, help="kills on the local cluster; default: 200")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--json", action="store_true", help="print one object with every sample")
-    parser.add_argument("--write", action="store_true", help=f"also write docs/{PAGE.name}")
+    parser.add_argument("--write", action="store_true", help=f"also write benchmarks/{PAGE.name}")
     options = parser.parse_args()
     if options.n < 2:
         parser.error("expected at least two kills")

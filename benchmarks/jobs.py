@@ -42,7 +42,7 @@ from crosswind.harness.by_hand.jobs.job import Job
 from crosswind.system.orchestrator.object_client import BUCKET
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGE = ROOT / "docs" / "benchmarks" / "jobs.md"
+PAGE = ROOT / "benchmarks" / "jobs.md"
 WORDCOUNT = str(ROOT / "examples" / "mapreduce" / "wordcount.py")
 # The input has this many files, so both systems get the same eight pieces.
 FILES = 8
@@ -215,8 +215,7 @@ async def beside_dask(session: Session, rounds: int) -> Section:
         " processes with one thread each, which are started beforehand. They read the same object store"
         " directly, while our workers read it through the local cluster's proxies. In the first row, both"
         " programs handle one word at a time. In the second row, they count a batch of lines at once. Each row"
-        " names our program first, and then the Dask API. The ratio is our time divided by Dask's, and its"
-        f" target is at most {MAX_RATIO_TO_DASK}.",
+        " names our program first, and then the Dask API. The ratio is our time divided by Dask's.",
         ("program", "Crosswind", "Dask", "ratio"),
         [(labels[style], _s(ours_s[style]), _s(dask_s[style]), f"{ratios[style]:.2f}") for style in programs],
         [
@@ -295,7 +294,7 @@ async def growth(session: Session) -> Section:
         "Growth and memory",
         "A worker's memory is the sum of three parts: the resident size of the worker, the resident size of"
         " the process that starts its tasks, and the memory that the running task shares with no other"
-        f" process. The sum is sampled four times a second. The target is at most {MAX_WORKER_MB} MB. The job"
+        " process. The sum is sampled four times a second. The job"
         " in the last row sends its whole input from the map tasks to the reduce tasks. That transfer is"
         " called the shuffle.",
         ("job", "input", "time", "speed", "a worker's peak memory"),
@@ -410,8 +409,7 @@ def _s(seconds: float) -> str:
 def markdown(section: Section) -> str:
     rows = [section.headings, ["---"] * len(section.headings), *section.rows]
     table = "\n".join(f"| {' | '.join(map(str, row))} |" for row in rows)
-    missed = "".join(f"\nMissed: {target}.\n" for target in section.missed)
-    return f"## {section.title}\n\n{textwrap.fill(section.text, 120)}\n\n{table}\n{missed}"
+    return f"## {section.title}\n\n{textwrap.fill(section.text, 120)}\n\n{table}\n"
 
 
 def page(conditions: baseline_page.Conditions, sections: Sequence[Section]) -> str:
@@ -463,7 +461,10 @@ def main() -> int:
     sections = asyncio.run(measure(options.part or all_parts, options.megabytes, options.rounds))
     if options.write:
         baseline_page.write(PAGE, page(conditions, sections))
-    return 1 if any(section.missed for section in sections) else 0
+    missed_targets = [target for section in sections for target in section.missed]
+    for target in missed_targets:
+        print(f"Missed: {target}.")
+    return 1 if missed_targets else 0
 
 
 if __name__ == "__main__":

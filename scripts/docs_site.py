@@ -81,9 +81,15 @@ def _address(page: str) -> str:
     return File(path, src_dir=None, dest_dir="", use_directory_urls=False).dest_uri
 
 
+def all_pages() -> list[Path]:
+    """Return the manual's pages, and those that stand beside the benchmarks."""
+    of_benchmarks = [page for page in ROOT.glob("benchmarks/**/*.md") if not page.stem.endswith("_template")]
+    return [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *of_benchmarks]
+
+
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Return the theme's files, the pages, the files that they link to, the API reference and the redirects."""
-    pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
+    pages = all_pages()
     # Collect the targets of Markdown links "](path)" that are not URLs, without their "#anchor".
     linked_paths = {
         Path(os.path.normpath(page.parent / link))

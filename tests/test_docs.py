@@ -106,10 +106,11 @@ def test_a_saved_run_without_a_page_still_fails_and_has_a_row(name):
 
 
 def test_links_lead_somewhere_and_every_page_has_one():
-    pages = set(ROOT.glob("docs/**/*.md"))
+    of_benchmarks = set(ROOT.glob("benchmarks/**/*.md")) - {ROOT / "benchmarks/baseline_template.md"}
+    pages = set(ROOT.glob("docs/**/*.md")) | of_benchmarks
     linked = set()
     broken = []
-    for page in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")):
+    for page in (*ROOT.glob("*.md"), *pages):
         for file, anchor in re.findall(r"\]\((?!http)([^)#]*)#?([^)]*)\)", page.read_text(encoding="utf-8")):
             target = (page.parent / file).resolve() if file else page
             linked.add(target)

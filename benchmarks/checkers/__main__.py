@@ -24,7 +24,7 @@ from benchmarks.checkers.commands import Measured, build_porcupine, crosswind, p
 from benchmarks.checkers.recording import SOURCES, VALUES, Source, history, with_few_values
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "docs" / "benchmarks" / "checkers.md"
+PAGE = ROOT / "benchmarks" / "checkers" / "README.md"
 HEAD = (
     "history",
     "faults",

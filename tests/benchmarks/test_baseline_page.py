@@ -44,16 +44,17 @@ def test_the_limits_follow_the_leader(leader, commit_ms, failover_ms):
     assert setting.failover_limit_ms == failover_ms
 
 
-def test_a_ratio_whose_interval_includes_the_target_decides_nothing():
+def test_a_ratio_of_scattered_samples_has_a_wide_interval():
     scattered = [float(value) for value in range(300, 1300, 100)]
     ratio = Ratio.of([(scattered, scattered)])
     assert ratio.value == 1
-    assert ratio.target == "too close to tell"
+    assert ratio.low < 0.9
+    assert ratio.high > 1.1
 
 
 def test_the_page_prints_only_what_its_samples_support():
     lines = page(study(), "baseline").splitlines()
-    assert "| 50 ms | 1.04 (1.04 to 1.04) | met | 1.50 (1.50 to 1.50) | missed |" in lines
+    assert "| 50 ms | 1.04 (1.04 to 1.04) | 1.50 (1.50 to 1.50) |" in lines
     assert "| round trip | system | samples | lower bound | median | p75 |" in lines
     assert "| 50 ms | orchestrator | 20 | 50 | 54.0 | 54.0 |" in lines
     assert "| 50/100/150 ms, leader in azure | orchestrator | 3 | 100 | too few | too few |" in lines

@@ -1,4 +1,4 @@
-"""A model of the scheduler, as docs/internals/scheduler.md and proto/jobs.proto describe it.
+"""A model of the scheduler, as docs/orchestrator/scheduler.md and proto/jobs.proto describe it.
 
 It shares no code and no constant with the scheduler. It stores little besides the attempts, and derives the rest.
 """
