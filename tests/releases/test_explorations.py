@@ -46,7 +46,8 @@ def explore_again(project, *arguments, code, **env):
 
 
 @pytest.mark.parametrize(
-    ("release", "project"), [("a6a770b", "shop"), ("a6a770b", "stack"), ("94cec149", "shop")]
+    ("release", "project"),
+    [("a6a770b", "shop"), ("a6a770b", "stack"), ("94cec149", "shop"), ("714a9a1c", "shop")],
 )
 def test_an_exploration_opens(tmp_path, release, project, capsys):
     stored = unpacked(release, tmp_path)
@@ -62,8 +63,9 @@ def test_known_findings_keep_their_names_and_fail_nothing(stored):
     assert names == set(tomllib.loads((stored / "shop/app.toml").read_text())["known"])
 
 
-def test_a_baseline_of_94cec149_opens_whole(tmp_path):
-    path = unpacked("94cec149", tmp_path) / "shop/crosswind-baseline.toml"
+@pytest.mark.parametrize("release", ["94cec149", "714a9a1c"])
+def test_a_baseline_opens_whole(tmp_path, release):
+    path = unpacked(release, tmp_path) / "shop/crosswind-baseline.toml"
     stored_entries = tomllib.loads(path.read_text())
     Baseline.read(path).write()
     assert len(stored_entries) == 5
@@ -72,8 +74,9 @@ def test_a_baseline_of_94cec149_opens_whole(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.systems
-def test_a_baseline_of_94cec149_still_accepts_its_findings(tmp_path):
-    project = unpacked("94cec149", tmp_path) / "shop"
+@pytest.mark.parametrize("release", ["94cec149", "714a9a1c"])
+def test_a_baseline_still_accepts_its_findings(tmp_path, release):
+    project = unpacked(release, tmp_path) / "shop"
     # The stored port is also that of the shop of a6a770b, whose test may run at the same time.
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = str(free.getsockname()[1])

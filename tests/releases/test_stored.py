@@ -15,6 +15,7 @@ import pytest
 import crosswind
 from crosswind.applications.results.result import Point
 from crosswind.checkers.online.stored import read_digest
+from crosswind.harness.by_hand import in_processes
 from crosswind.harness.cli import main
 from crosswind.harness.judging.judge import judge
 from crosswind.nemesis import schedule
@@ -25,11 +26,13 @@ from crosswind.reports.stored import record
 from crosswind.reports.stored.record import load
 from tests.control_plane.nodes import Nodes
 from tests.control_plane.test_one_node import ELEMENTS, read_all
+from tests.object_stores import only_store
 from tests.scheduler.test_nodes import submit_one
 
 RELEASES = ("e97c215", "6d11ad9")
 HUNT = "reports/hunts/20261226T084637Z-mydb-Forgets-s1"
 HUNT_OF_94CEC149 = "reports/hunts/20261228T072835Z-mydb-Forgets-s1"
+HUNT_OF_714A9A1C = "reports/hunts/20261230T223655Z-mydb-Forgets-s1"
 # {run: the exit code of its verdict}
 RUNS = {
     "e97c215/runs/passed": 0,
@@ -44,7 +47,13 @@ RUNS = {
     f"48d5406/{HUNT}/run-4": 1,
     "94cec149/runs/simulated": 0,
     f"94cec149/{HUNT_OF_94CEC149}/run-2": 1,
+    "714a9a1c/runs/simulated": 0,
+    f"714a9a1c/{HUNT_OF_714A9A1C}/run-2": 1,
 }
+# The jobs in the cluster of 714a9a1c.
+SUCCEEDED_JOB = "job-ef2b1385"
+FAILED_JOB = "job-091646fd"
+UNFINISHED_JOB = "job-c1602e03"
 # {a checker of e97c215: the one that does its job now}
 REPLACED = {"list-append": "linearizability"}
 
@@ -52,7 +61,7 @@ REPLACED = {"list-append": "linearizability"}
 @pytest.fixture
 def stored(tmp_path, monkeypatch, request):
     """Unpack the release that the test's name has, or else all."""
-    releases = (*RELEASES, "0d0e308", "48d5406", "94cec149")
+    releases = (*RELEASES, "0d0e308", "48d5406", "94cec149", "714a9a1c")
     for release in [it for it in releases if it in request.node.name] or releases:
         with tarfile.open(Path(__file__).with_name(f"{release}.tar.xz")) as archive:
             archive.extraction_filter = getattr(tarfile, "data_filter", None)
@@ -79,7 +88,7 @@ def test_a_run_opens_whole_with_the_same_verdicts(stored, name):
 
 
 @pytest.mark.parametrize(
-    "name", [name for name in RUNS if name.startswith(("6d11ad9", "48d5406", "94cec149"))]
+    "name", [name for name in RUNS if name.startswith(("6d11ad9", "48d5406", "94cec149", "714a9a1c"))]
 )
 def test_a_schedule_keeps_its_steps(stored, name):
     path = stored / name
@@ -134,16 +143,18 @@ def test_a_hunt_opens_whole_and_keeps_its_findings(stored, monkeypatch, capsys):
     assert "\nnot-linearizable/kill+pause\n" in said
 
 
-def test_a_hunt_of_94cec149_opens_whole(stored):
-    directory = stored / "94cec149" / HUNT_OF_94CEC149
+@pytest.mark.parametrize("name", [f"94cec149/{HUNT_OF_94CEC149}", f"714a9a1c/{HUNT_OF_714A9A1C}"])
+def test_a_hunt_opens_whole(stored, name):
+    directory = stored / name
     options, outcomes = journal.read(directory)
     lines = (directory / "hunt.jsonl").read_text().splitlines()
     for now, was in zip([options, *outcomes], lines, strict=True):
         assert is_within(json.loads(was), json.loads(msgspec.json.encode(now))), was
 
 
-def test_a_simulated_run_of_94cec149_takes_the_same_steps(stored, capsys):
-    main(["replay", "94cec149/runs/simulated"])
+@pytest.mark.parametrize("release", ["94cec149", "714a9a1c"])
+def test_a_simulated_run_that_passed_takes_the_same_steps(stored, capsys, release):
+    main(["replay", f"{release}/runs/simulated"])
     assert "same trace, verdict yes" in capsys.readouterr().out
 
 
@@ -208,6 +219,30 @@ def test_a_node_starts_on_old_data(stored, release):
     with Nodes(stored / release / "data", 1) as nodes:
         assert list(asyncio.run(read_all(nodes))) == ELEMENTS
         assert asyncio.run(submit_one(nodes)).index > len(ELEMENTS)
+
+
+@pytest.mark.slow
+def test_a_cluster_of_714a9a1c_keeps_its_jobs_and_finishes_the_last(stored):
+    directory = stored / "714a9a1c/cluster"
+    # With the default timeouts, a busy machine may never keep a leader.
+    env = {"RAFT_ELECTION_TIMEOUT_MS": "1500-3000"}
+    counts = [("halfway", 1), ("one", 1), ("three", 1), ("two", 3)]
+
+    def check():
+        with crosswind.ClusterClient(directory, timeout_s=120) as client:
+            assert client.get("colour").value == "blue"
+            assert client.jobs.wait(UNFINISHED_JOB, timeout_s=300).state == "succeeded"
+            assert sorted(client.jobs.output(UNFINISHED_JOB)) == counts
+            assert sorted(client.jobs.output(SUCCEEDED_JOB)) == counts
+            assert "map raised ValueError: no good" in client.jobs.get(FAILED_JOB).failure
+            assert {job.id for job in client.jobs.list()} == {SUCCEEDED_JOB, FAILED_JOB, UNFINISHED_JOB}
+
+    async def start_and_check():
+        async with in_processes.running(directory, cross_cloud_ms=0, env=env):
+            await asyncio.to_thread(check)
+
+    with only_store("minio"):
+        asyncio.run(start_and_check())
 
 
 @pytest.mark.slow
