@@ -127,7 +127,8 @@ def _anomaly(error: BaseException, operations: Operations, history: History) -> 
         ops += operations.final()[:1]
 
     indices = sorted({op.index for op in ops})
-    time_ns = next((op.time_ns for op in history.ops if op.index in indices), None)
+    # The check could not have failed before the last of these operations.
+    time_ns = max((op.time_ns for op in history.ops if op.index in indices), default=None)
     return Anomaly(KIND, message, tuple(indices), time_ns=time_ns)
 
 

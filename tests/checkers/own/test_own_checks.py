@@ -70,3 +70,8 @@ def test_a_model_judges_keyed_methods(read, valid):
         "mine", lambda h: h.expect("cas-register", write="put", cas="swap", read="get"), made
     )
     assert worst(verdicts) == valid
+
+
+def test_a_failed_check_is_dated_by_the_last_of_its_operations():
+    (verdict,) = own_verdicts("mine", by_operation, paid(70))
+    assert verdict.anomalies[0].time_ns == 4
