@@ -169,6 +169,7 @@ class RunFacts(TypedDict, total=False):
     delivery: str | None
     competing_consumers: bool
     consistency: str | None
+    stale_reads: bool  # only if the class or the plan allows them
     versions: dict[str, NodeVersions]
     machines: dict[str, MachineReport]
     misspelled: list[str]

@@ -39,6 +39,7 @@ def run(
     rate: float | Literal["auto"] | None = None,
     concurrency: int = CONCURRENCY,
     consistency: str | Collection[str] | None = None,
+    stale_reads: bool = False,
     schedule: str | Path | None = None,
     network: str | None = None,
     ssh: str | Sequence[str] | None = None,
@@ -82,6 +83,7 @@ def run(
     rate:         operations a second, of all clients together; "auto": as many as cost a third of a core; None: 80
     concurrency:  how many clients work at a time
     consistency:  the models that the workload `txn` must satisfy; None: as the system says, or strict-serializable
+    stale_reads:  allow stale reads, as `stale_reads` in the system's class does
     schedule:     a file with faults and their times, or a run directory; it replaces `nemesis`
     network:      "proxies", "hosts" or "auto"; None: as `--network` or the system says
     ssh:          a machine for each node: "n1,n2,n3", or a list; None: as `--ssh` says, else this machine

@@ -217,6 +217,8 @@ class Trial:
             self.facts["own_faults"] = user_faults
         if is_own(self.plan.workload):
             self.facts["own_workload"] = True
+        if self.plan.stale_reads:
+            self.facts["stale_reads"] = True
 
         # Back-to-back faults have no schedule in advance, because each begins when the system has recovered.
         if not self._is_schedule_given and not self.plan.back_to_back:

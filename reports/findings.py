@@ -9,6 +9,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from crosswind.checkers.history import FaultWindow
+from crosswind.checkers.runs.stale_reads import LINEARIZABLE_WRITES
 from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports import isolation, points, words
 from crosswind.reports.context import Loss, faults_at, faults_during, leaders, loss_of
@@ -74,7 +75,7 @@ _ROOTS = {
     "commit-differs": ("prefix-mismatch", "log-mismatch"),
 }
 _ROUND_TRIP_NS = 100_000_000
-_CLIENT_CHECKERS = frozenset(("committed-log", "at-most-once", "linearizability"))
+_CLIENT_CHECKERS = frozenset(("committed-log", "at-most-once", "linearizability", LINEARIZABLE_WRITES))
 
 
 class _Layer(IntEnum):

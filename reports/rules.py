@@ -54,6 +54,7 @@ _NAMES = {
     "A request is answered once": "answered-twice",
     "A refused operation has no effect": "refused-yet-applied never-appended",
     "Operations take effect in one order that fits real time": "linearizability committed-log",
+    "Writes take effect in one order, and reads return a state of that order": "linearizable-writes",
     "A log never loses, repeats or reorders a record": "log",
     "A consumer group gets every record": "group-skipped",
     "A consumer group gets no record twice": "redelivered",

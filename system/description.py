@@ -75,6 +75,7 @@ class Description:
     delivery: str | None = None
     competing_consumers: object = False
     consistency: object = None
+    stale_reads: object = False
     maintenance: object = None
     not_promised: object = ()
     log_files: object = ()

@@ -263,6 +263,8 @@ class System:
     """True if the members of a log's group compete for single records, as in NATS JetStream and Redis Streams."""
     consistency: str | Sequence[str] | None
     """The consistency models that `txn` must satisfy. Default: "strict-serializable"."""
+    stale_reads: bool
+    """True if a read of `register`, `append` or `counter` may return an earlier state. Lost writes still fail."""
     maintenance: str | Collection[str]
     """Names of the methods that `maintenance` calls. Each takes any of node, leader, nodes, rng and restart."""
     not_promised: str | Collection[str]

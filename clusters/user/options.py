@@ -31,6 +31,7 @@ class Options:
     _failed: tuple[type[Exception] | str, ...]
     not_promised: tuple[str, ...] = ()
     competing_consumers: bool = False
+    stale_reads: bool = False
 
     @classmethod
     def of(cls, system: Any) -> Options:
@@ -52,10 +53,6 @@ class Options:
         consistency = description.consistency
         if delivery not in (None, *DELIVERIES):
             raise ClusterError(f"delivery is {delivery!r}; expected {' or '.join(map(repr, DELIVERIES))}")
-        if not isinstance(description.competing_consumers, bool):
-            raise ClusterError(
-                f"competing_consumers is {description.competing_consumers!r:.60}; expected True or False"
-            )
         if isinstance(consistency, list | tuple):
             consistency = ",".join(map(str, consistency))
         # Unless the user says otherwise, a node gets the time of five failovers to catch up, and at least CATCH_UP_S.
@@ -71,7 +68,8 @@ class Options:
             _uncertain=_exceptions("uncertain", description.uncertain),
             _failed=_exceptions("failed", description.failed),
             not_promised=_not_promised(description.not_promised),
-            competing_consumers=description.competing_consumers,
+            competing_consumers=_switch("competing_consumers", description.competing_consumers),
+            stale_reads=_switch("stale_reads", description.stale_reads),
         )
 
     @property
@@ -108,6 +106,12 @@ def _seconds(name: str, value: object, max_s: float = 3600) -> float | None:
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 < value <= max_s:
         raise ClusterError(f"{name} is {value!r}; expected seconds, more than 0 and at most {max_s}")
     return float(value)
+
+
+def _switch(name: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise ClusterError(f"{name} is {value!r:.60}; expected True or False")
+    return value
 
 
 def _not_promised(value: Any) -> tuple[str, ...]:

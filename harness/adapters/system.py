@@ -484,6 +484,8 @@ class UserSystem(System[Described]):
             "consistency": cluster.options.consistency,
             "misspelled": misspelled(cluster.description),
         }
+        if cluster.options.stale_reads:
+            facts["stale_reads"] = True
         if isinstance(cluster, Versions):
             facts |= cast(RunFacts, cluster.version_facts())
         return facts

@@ -46,7 +46,7 @@ class HistoryFile:
     """
 
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self.path = path
         self._size = 0
         self._buffer = b""
         self._problem = ""
@@ -89,7 +89,7 @@ class HistoryFile:
                 whole_lines_size = lines.rfind(b"\n", 0, written_size) + 1
                 with contextlib.suppress(OSError):
                     self._file.truncate(self._size + whole_lines_size)
-        raise RecordError(f"{self._path} cannot be written: {self._problem}")
+        raise RecordError(f"{self.path} cannot be written: {self._problem}")
 
     def close(self) -> None:
         with contextlib.suppress(RecordError):  # only a run that has crashed has lines left

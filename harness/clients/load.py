@@ -483,6 +483,10 @@ class Load:
             self.commits.note(invocation.index, result, process, completion.index)
         return invocation, completion
 
+    @property
+    def recorder(self) -> Recorder:
+        return self._recorder
+
     def _new_process(self) -> int:
         return next(self._process_ids)
 

@@ -12,6 +12,7 @@ from crosswind._log import waiting_for
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.durability import Commits, hides_losses
 from crosswind.clusters.user.base import Described
+from crosswind.harness.clients.catching_up import CatchingUp
 from crosswind.harness.clients.clean_start import expect_clean_start
 from crosswind.harness.clients.deletes import decide_deletes
 from crosswind.harness.clients.fill import fill
@@ -47,6 +48,7 @@ class AroundLoad:
         self._has_several_workloads = len(loads) > 1
         self._roll_calls: dict[Load, RollCall] = {}
         self._facts_by_load: dict[Load, RunFacts] = {}
+        self._catching_up: dict[Load, CatchingUp] = {}  # only if reads may be stale
         for workload_load, name in zip(loads, self._plan.workloads, strict=True):
             self._add_load(workload_load, name)
         if self._has_several_workloads:
@@ -67,6 +69,9 @@ class AroundLoad:
         consistency = self._plan.consistency or cluster.options.consistency
         if workload_name in TRANSACTIONAL and consistency and hides_losses(consistency):
             load.commits = Commits(consistency)
+
+        if self._plan.stale_reads or cluster.options.stale_reads:
+            self._catching_up[load] = CatchingUp(load)
 
         # A client may answer a `local` operation from its own memory, so such an operation does not prove that a node
         # is available. The list for the whole run names these operations as the history does, with the load's prefix.
@@ -157,7 +162,8 @@ class AroundLoad:
             await _run_concurrently(self._final_reads(load, max_repeat_s) for load in self._roll_calls)
         except asyncio.CancelledError:
             # No checker can call this data lost, because it has not had its full time to appear.
-            if any(roll_call.is_data_missing for roll_call in self._roll_calls.values()):
+            readers: list[RollCall | CatchingUp] = [*self._roll_calls.values(), *self._catching_up.values()]
+            if any(reader.is_data_missing for reader in readers):
                 self._facts["interrupted_with_data_missing"] = True
             raise
         return {} if self._has_several_workloads else next(iter(self._facts_by_load.values()))
@@ -165,10 +171,17 @@ class AroundLoad:
     async def _final_reads(self, load: Load, max_repeat_s: float) -> None:
         roll_call = self._roll_calls[load]
         facts = self._facts_by_load[load]
-        if load.recovered:
-            facts |= {"final_reads": await roll_call.final_reads(max_repeat_s), "roll_call": roll_call.facts}
-        else:
+        if not load.recovered:
             facts["recovered"] = False
+            return
+        read_all = partial(roll_call.final_reads, max_repeat_s)
+        if catching_up := self._catching_up.get(load):
+            reads = await catching_up.final_reads(
+                read_all, min(self._cluster.options.catch_up_s, max_repeat_s)
+            )
+        else:
+            reads = await read_all()
+        facts |= {"final_reads": reads, "roll_call": roll_call.facts}
 
 
 async def _run_concurrently(coroutines: Iterable[Coroutine[Any, Any, None]]) -> None:

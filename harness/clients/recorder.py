@@ -14,7 +14,8 @@ from typing import Any, BinaryIO
 
 import msgspec
 
-from crosswind.checkers.history import NEMESIS, Op, OpType
+from crosswind.checkers.formats.jsonl import parse_ops
+from crosswind.checkers.history import NEMESIS, Op, OpType, in_order
 from crosswind.checkers.online.outcomes import outcome_of
 from crosswind.harness.clients.history_file import Entry, HistoryFile
 from crosswind.reports.stored.record import RecordError
@@ -78,6 +79,15 @@ class Recorder:
         with self._lock:
             if self._file is not None:
                 self._file.flush()
+
+    def recorded(self) -> list[Op]:
+        """Return all operations so far, in order of time. Those in a file are read back from it."""
+        if self._file is None:
+            return in_order(self.ops)
+        self.flush()
+        # Another thread may be writing the last line.
+        whole_lines, _, _ = self._file.path.read_bytes().rpartition(b"\n")
+        return in_order(parse_ops(whole_lines, self._file.path))
 
     def close(self) -> None:
         with self._lock:

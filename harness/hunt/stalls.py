@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from crosswind.checkers.classics.counter_bounds import NAME as COUNTER_BOUNDS
 from crosswind.checkers.history import History
 from crosswind.checkers.host import lag_within
+from crosswind.checkers.runs.stale_reads import LINEARIZABLE_WRITES, LOST
 from crosswind.checkers.words import NS_PER_S
 from crosswind.harness.hunt.follow_up import faults_of, mix_for
 from crosswind.harness.hunt.space import plan_of
@@ -50,6 +52,8 @@ def stall_s(history: History, since: str = "start") -> float:
 def may_be_stall(history: History, failure: Failure) -> bool:
     """Return whether a stall of the machine can explain a failure."""
     facts = history.facts
+    if _is_loss_by_stale_read(failure):
+        return stall_s(history, "final") > 0
     if failure.kind in _LATE_ELEMENTS:
         # If the run stopped early, the wrong element showed before the final reads. No deadline explains it.
         if "stopped_early" in facts:
@@ -68,7 +72,13 @@ def may_be_late(history: History, failure: Failure) -> bool:
 
 def is_about_data(failure: Failure) -> bool:
     """Return whether a failure shows lost or revived data, and not only a system that answers too late."""
-    return failure.kind in _LATE_ELEMENTS
+    return failure.kind in _LATE_ELEMENTS or _is_loss_by_stale_read(failure)
+
+
+def _is_loss_by_stale_read(failure: Failure) -> bool:
+    """Return whether reads may be stale, and a final read was still too old at its deadline."""
+    is_loss = failure.kind in (LOST, "revived-key")
+    return is_loss and failure.checker in (LINEARIZABLE_WRITES, COUNTER_BOUNDS)
 
 
 def set_aside(outcome: Outcome, cause: str) -> None:

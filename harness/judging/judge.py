@@ -30,6 +30,12 @@ from crosswind.checkers.runs.leaderships import failovers
 from crosswind.checkers.runs.leftovers import possible_leftovers
 from crosswind.checkers.runs.progress import can_fail_over, workload_progress
 from crosswind.checkers.runs.refused_cas import with_refused_cas
+from crosswind.checkers.runs.stale_reads import (
+    OF_FRESH_READS,
+    may_be_stale,
+    with_early_reads,
+    with_stale_reads,
+)
 from crosswind.checkers.runs.under_faults import SAYS_LITTLE
 from crosswind.checkers.shared import part_of, workloads_of
 from crosswind.checkers.verdict import Validity, Verdict, conclude, worst
@@ -334,6 +340,11 @@ def _check(name: str, checker: Checker, history: History, *, raise_history_error
     # A long history was already judged when its digest was written.
     stored_verdict = history.ops.digest.verdict if isinstance(history.ops, StoredOps) else None
     try:
+        if may_be_stale(history):
+            if name in OF_FRESH_READS:
+                return with_stale_reads(name, history)
+            if name == COMMITTED_LOG:
+                return checker(with_early_reads(history))
         if stored_verdict is not None and stored_verdict.checker == name:
             verdict = stored_verdict
         else:

@@ -114,6 +114,7 @@ class Plan:
     sql_variations: str | None = field(default=None, kw_only=True)
     round_trip_ms: str | None = field(default=None, kw_only=True)
     snapshot_entries: int | None = field(default=None, kw_only=True)
+    stale_reads: bool = field(default=False, kw_only=True)
     budget: TimeBudget | None = field(default=None, kw_only=True, compare=False, repr=False)
     after_slow_start: Plan | None = field(default=None, kw_only=True, compare=False, repr=False)
 
@@ -202,6 +203,8 @@ class Plan:
             option = "--rate=auto"
         elif self.leave_running:
             option = "--leave-running"
+        elif self.stale_reads:
+            option = "--stale-reads"
         else:
             return
         raise PlanError.about(

@@ -42,7 +42,7 @@ GROUPS = {
     "usual flags": "system=SYSTEM workload=NAMES nemesis=NAMES time-limit=DURATION seed nodes fail-fast",
     "faults": "schedule=RUN back-to-back background-maintenance stretch=FACTOR",
     "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION sql-variations=NAMES client-processes",
-    "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS",
+    "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS stale-reads",
     "where the nodes run": "network=KIND ssh=MACHINES leave-running",
     "only for the included orchestrator": "cluster=KIND round-trip-ms=MS snapshot-entries attach mutant=NAME",
 }
@@ -257,6 +257,7 @@ OPTIONS = (
     ),
     Option("consistency-models", str, False, "another name for --consistency-model"),
     Option("consistency", str, True, "like --consistency-model, but with one run for each model"),
+    Option("stale-reads", _yes, True, "allow stale reads, as `stale_reads` in the class does", switch=True),
     Option(
         "schedule",
         str,

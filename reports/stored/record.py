@@ -274,8 +274,11 @@ def is_long(path: Path) -> bool:
 
 
 def is_keyed(path: Path) -> bool:
-    """Return whether a run's workload is judged key by key. Raises RecordError."""
-    plan = _read_meta(path).get("plan")
+    """Return whether a run's workload is judged for linearizability, key by key. Raises RecordError."""
+    meta = _read_meta(path)
+    if (meta.get("facts") or {}).get("stale_reads"):
+        return False
+    plan = meta.get("plan")
     return isinstance(plan, dict) and plan.get("workload") in _KEYED_WORKLOADS
 
 

@@ -242,6 +242,16 @@ class NeverReconnects(Hopeless, Gossip):
     bug = "never-reconnects"
 
 
+class StaleReads(Gossip):
+    """Its nodes copy the registers of the others only now and then, and its class says so."""
+
+    stale_reads = True
+
+
+class StaleReadsWithoutLog(Hopeless, StaleReads):
+    bug = "no-log"
+
+
 class Setsid(Quorum):
     """One node, whose server is a child with a session of its own."""
 
