@@ -96,6 +96,10 @@ class Daemon:
         with self._server.lock:
             self._server.tree.sync_all()
 
+    def make_temporary_folder(self) -> None:
+        with self._server.lock:
+            self._server.tree.make_temporary_folder()
+
     def sync_names(self) -> None:
         """Make file names and sizes durable, but not file contents, like a periodic journal commit."""
         with self._server.lock:

@@ -60,7 +60,7 @@ def damage(
     """
     draw = Random(seed)
     candidates = []
-    for path, node in sorted(tree.walk(), key=lambda path_and_node: path_and_node[0]):
+    for path, node in tree.data_files():
         if node.content is None or node.times_ns[MTIME] <= since_ns:
             continue
         if pages := _nonzero_bytes_by_page(node.content):

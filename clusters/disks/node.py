@@ -10,6 +10,8 @@ from crosswind.clusters.disks.content import Content
 
 # The placeholder for the name of a file that was opened with O_TMPFILE.
 UNNAMED = b"(unnamed)"
+# A folder in the root for a node's temporary files. No listing shows it, because some servers need an empty directory.
+TEMPORARY = b".crosswind-tmp"
 # The indices of `Node.times_ns`.
 ATIME = 0
 MTIME = 1

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from crosswind._polling import until
 from crosswind.clusters.disks.disk import Disk, check
+from crosswind.clusters.disks.node import TEMPORARY
 from crosswind.clusters.disks.tree import Torn
 from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
@@ -100,6 +101,15 @@ class Disks:
         """
         await asyncio.to_thread(self._disks[node].take)
         return f"/proc/{self.pid(node)}/ns/mnt"
+
+    async def temporary_folder(self, node: str) -> Path:
+        """Return a folder for temporary files on a node's disk.
+
+        A rename from the machine's temporary folder onto the disk would fail with EXDEV. Without the simulated disk,
+        both are on one file system, so that error would be Crosswind's own.
+        """
+        await self._on_each_disk([node], lambda disk: disk.ask("make_temporary_folder"))
+        return self._disks[node].path / os.fsdecode(TEMPORARY)
 
     async def copy(self, node: str, files: Sequence[str], into: Path) -> None:
         """Copy files from a node's disk into a directory, and skip those that do not exist."""

@@ -17,7 +17,7 @@ from typing import Any, Literal, Union
 
 from crosswind.clusters.disks.content import PAGE_BYTES, Content
 from crosswind.clusters.disks.fuse.protocol import ROOT
-from crosswind.clusters.disks.node import CTIME, MTIME, UNNAMED, Entry, Node, Step, Xattr, apply
+from crosswind.clusters.disks.node import CTIME, MTIME, TEMPORARY, UNNAMED, Entry, Node, Step, Xattr, apply
 from crosswind.clusters.disks.unsynced import Journaled, Unsynced
 
 # How much of the unsynced data had reached the disk at a power failure. None: nothing. A number: a part that this
@@ -109,6 +109,12 @@ class Tree:
         node = self.make_unnamed(folder, mode, uid, gid, device)
         self.change((folder, name, node))
         return node
+
+    def make_temporary_folder(self) -> None:
+        """Make the folder TEMPORARY, unless it exists. It is durable at once, and no other change becomes durable."""
+        if TEMPORARY not in self.root.entries:
+            folder = self.make_unnamed(self.root, stat.S_IFDIR | 0o1777, self.root.uid, self.root.gid)
+            apply(((self.root, TEMPORARY, folder),))
 
     def make_unnamed(self, folder: Node, mode: int, uid: int, gid: int, device: int = 0) -> Node:
         """Make a node that no directory lists, as O_TMPFILE does."""
@@ -277,13 +283,18 @@ class Tree:
                 if node.entries:
                     waiting.append((path + name + b"/", node))
 
+    def data_files(self) -> list[tuple[bytes, Node]]:
+        """Return the paths and nodes outside the temporary folder, sorted by path."""
+        entries = [(path, node) for path, node in self.walk() if not path.startswith(TEMPORARY + b"/")]
+        return sorted(entries, key=lambda path_and_node: path_and_node[0])
+
     def find_byte(self, pick: float) -> tuple[bytes, Node, int] | None:
         """Choose a non-zero byte, and return (path, file, offset), or None if the files contain only zeros.
 
         pick: a number from 0 up to 1 that chooses the byte
         """
         data_ranges = []
-        for path, node in sorted(self.walk(), key=lambda path_and_node: path_and_node[0]):
+        for path, node in self.data_files():
             if node.content is not None:
                 data_ranges += [(path, node, start, end) for start, end in node.content.written()]
 

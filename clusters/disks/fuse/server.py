@@ -22,7 +22,7 @@ from crosswind.clusters.disks.fuse.calls import CALLS, is_mkstemp, name_call
 from crosswind.clusters.disks.fuse.protocol import Op, Set, Unsupported
 from crosswind.clusters.disks.fuse.refusals import Refusals
 from crosswind.clusters.disks.kinds import Kinds
-from crosswind.clusters.disks.node import ATIME, CTIME, MTIME, Node
+from crosswind.clusters.disks.node import ATIME, CTIME, MTIME, TEMPORARY, Node
 from crosswind.clusters.disks.points import Held, Points
 from crosswind.clusters.disks.tree import Tree
 
@@ -393,7 +393,9 @@ class Server:
         handle, offset, size_bytes = protocol.READ.unpack_from(body)
         if offset == 0:  # A read from the start takes a new copy of the directory.
             listing = [(b".", folder.number, stat.S_IFDIR), (b"..", folder.number, stat.S_IFDIR)]
-            listing += [(name, node.number, node.mode) for name, node in folder.entries.items()]
+            listing += [
+                (name, node.number, node.mode) for name, node in folder.entries.items() if name != TEMPORARY
+            ]
             self._listings[handle] = listing
 
         reply = bytearray()

@@ -229,6 +229,9 @@ class SystemCluster(Members, Versions, HasPoints):
             await self._ask("measure", path=str(self._data_dir / host.LAG))
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
+        # A scripted test lists each unsynced change of a disk, and temporary files would only add to them.
+        if self._disks and self.traps is None and "TMPDIR" not in env:
+            env = env | {"TMPDIR": str(await self._disks.temporary_folder(name))}
         if name in self._preloads:
             folder, preload = self._preloads[name]
             env = env | preload({**inherited_environment(), **env}, str(folder))

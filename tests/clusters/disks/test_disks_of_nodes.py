@@ -67,6 +67,36 @@ def test_the_store_of_the_example_never_syncs(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
+class RenamesTemporaryFile(Store):
+    """Each start moves a temporary file into the node's directory, which must look empty at first."""
+
+    PROGRAM = """
+import os, sys, tempfile
+assert os.path.exists("moved") or not os.listdir()
+os.rename(tempfile.mkstemp()[1], "moved")
+os.execvp(sys.argv[1], sys.argv[1:])
+"""
+
+    def start(self, node, nodes):
+        return [sys.executable, "-c", self.PROGRAM, *super().start(node, nodes)]
+
+
+def test_a_node_can_rename_a_temporary_file_onto_its_disk(tmp_path: Path) -> None:
+    async def play() -> None:
+        await (await up(tmp_path / "probe")).stop()
+        cluster = SystemCluster(RenamesTemporaryFile, 1, NAMES, data_dir=tmp_path / "data", disks=True)
+        try:
+            await cluster.start()
+            await cluster.cut_power(NAMES, None)
+            await cluster.start_nodes(NAMES)
+            assert await write_and_read(cluster, 1) == 1
+            assert "moved" in await cluster.disks.files("node-1")
+        finally:
+            await cluster.stop()
+
+    asyncio.run(play())
+
+
 def test_a_disk_that_something_else_ends_is_named_at_once(tmp_path: Path) -> None:
     async def play() -> None:
         cluster = await up(tmp_path / "data")
