@@ -36,6 +36,7 @@ __all__ = [
     "Row",
     "RunFinding",
     "call_row",
+    "cited",
     "counted",
     "find",
     "log_indices",
@@ -336,8 +337,8 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
     if time_ns is not None:
         rows = deletions(measured, anomaly, time_ns) + rows
         rows += changes_before(measured, anomaly, nodes, time_ns, FIRST_ROWS - len(rows))
-    # `_cited` keeps only the operations that the message names, since an anomaly may list many more.
-    loss = loss_of(measured, verdict.checker, _cited(anomaly))
+    # `cited` keeps only the operations that the message names, since an anomaly may list many more.
+    loss = loss_of(measured, verdict.checker, cited(anomaly))
     if loss is not None and loss.since == "last seen":
         # The last read with the data and the read without it matter more than the write. So move the rows from before
         # that last read to the end.
@@ -360,7 +361,7 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         name=isolation.name_of(verdict, anomaly),
         holds=isolation.what_holds(measured.history, verdict),
         loss=loss,
-        crash=_blamed_crash(measured, _cited(anomaly), time_ns, loss),
+        crash=_blamed_crash(measured, cited(anomaly), time_ns, loss),
         workload=verdict.workload,
         sql=list(map(words.visible, statements_of(verdict, anomaly))),
         proof=steps_of(measured, anomaly) if lesson else (),
@@ -368,7 +369,7 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
     )
 
 
-def _cited(anomaly: Anomaly) -> Anomaly:
+def cited(anomaly: Anomaly) -> Anomaly:
     """Return the anomaly with only the operations that its message names.
 
     This shortens anomalies that list many more operations, such as all appends to a list. Others stay unchanged.

@@ -30,7 +30,7 @@ OF_FRESH_READS: dict[str, Callable[[History], Verdict]] = {
     COUNTER_BOUNDS: counter_bounds,
 }
 # The anomalies of a read that returns too old a state.
-_TOO_OLD = ("stale-read", "reads-go-back", "two-values-at-once", "lost-append", "below-bounds")
+TOO_OLD = ("stale-read", "reads-go-back", "two-values-at-once", "lost-append", "below-bounds")
 
 
 def may_be_stale(history: History) -> bool:
@@ -105,7 +105,7 @@ def _with_real_time(anomaly: Anomaly, start_times_ns: dict[int, int]) -> Anomaly
 
 def _as_loss(anomaly: Anomaly, final_reads: frozenset[int]) -> Anomaly:
     """Report a final read that is too old as a lost write. Return any other anomaly unchanged."""
-    if anomaly.kind not in _TOO_OLD or final_reads.isdisjoint(anomaly.ops):
+    if anomaly.kind not in TOO_OLD or final_reads.isdisjoint(anomaly.ops):
         return anomaly
     message = f"{anomaly.message}. Reads may be stale, but this is a final read, after the time to catch up"
     return replace(anomaly, kind=LOST, message=message)

@@ -41,7 +41,8 @@ from crosswind.reports import words
 from crosswind.reports.ci import SearchResult
 from crosswind.reports.hunt.for_ci import for_ci
 from crosswind.reports.hunt.journal import HUNTS, Journal, Options, Outcome, read
-from crosswind.reports.hunt.summary import clock, line, text
+from crosswind.reports.hunt.screen import line, text
+from crosswind.reports.hunt.summary import clock
 from crosswind.reports.stored.record import LATEST, RunDirectory
 from crosswind.system.loading import is_own
 from crosswind.workloads import TRANSACTIONAL, WORKLOADS

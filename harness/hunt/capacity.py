@@ -4,8 +4,9 @@ A cluster uses little CPU during some faults and much more afterwards. So it is 
 The machine must also have enough spare CPU for one more average cluster. This average is the machine's recent CPU
 usage, including all other work, divided by the number of clusters.
 
-When a run ends on a busy machine, no new run takes its place. If the machine stalled during a run, fewer clusters run
-for a while.
+A cluster that starts, or has no faults, looks cheaper than it is. So at first there is at most one cluster for each
+core. Each run with faults that ends without a stall allows one more, and a stall allows fewer.
+When a run ends on a busy machine, no new run takes its place.
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ USUAL_S = 10.0
 USUAL_CORES = 0.5
 # Clusters may fill about this share of the cores. Beyond it, elections and restarts take longer, and fewer faults fit.
 BUSY_SHARE = 0.9
-# After a run that met a stall, the clusters stay fewer for so long.
-BACK_OFF_S = 6.0
+# After a run that met a stall, the limit does not rise for so long. That outlasts the runs which met the same stall.
+BACK_OFF_S = 30.0
 
 
 class Capacity:
@@ -39,7 +40,7 @@ class Capacity:
         self._read = read
         first_reading = read()
         self.most = max(1, min(most, math.floor(MOST_PER_CORE * first_reading.cores)))
-        self._limit_after_stall = self.most
+        self._proven_limit = max(1, math.floor(first_reading.cores))
         self._limited_until_s = first_reading.at_s
         # (a reading, the seconds that all clusters had run until then)
         self._readings = deque([(first_reading, 0.0)])
@@ -62,9 +63,7 @@ class Capacity:
         # The number of clusters may double each time that the newest ones have had SETTLE_S to show their needs.
         if now.at_s - self._grown_s >= SETTLE_S:
             self._growth_limit = 2 * self._peak
-        limit = self._growth_limit
-        if now.at_s < self._limited_until_s:
-            limit = min(limit, self._limit_after_stall)
+        limit = min(self._growth_limit, self._proven_limit)
         bytes_per_cluster = max(CLUSTER_BYTES, (self._free_bytes_without_clusters - now.free_bytes) / running)
         # The free memory must suffice for the new cluster and for a spare one.
         has_memory_for_two = now.free_bytes >= 2 * bytes_per_cluster
@@ -115,8 +114,12 @@ class Capacity:
             self._peak = self._running
             self._grown_s = self._readings[-1][0].at_s
 
-    def note_end(self, running: int, *, stalled: bool) -> None:
+    def note_end(self, running: int, *, stalled: bool, had_faults: bool = True) -> None:
         """Note that a run has ended. running: how many others go on"""
+        now_s = self._read().at_s
+        was_at_limit = running + 1 >= self._proven_limit
         if stalled:
-            self._limit_after_stall = running
-            self._limited_until_s = self._readings[-1][0].at_s + BACK_OFF_S
+            self._proven_limit = max(1, min(self._proven_limit, running))
+            self._limited_until_s = now_s + BACK_OFF_S
+        elif had_faults and was_at_limit and now_s >= self._limited_until_s:
+            self._proven_limit += 1

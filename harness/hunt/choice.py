@@ -64,7 +64,8 @@ class Chooser:
         # Over SSH, the machines are prepared for the faults of the plan before the nodes start.
         if not is_first_run or self._space.groups or not may_open(self._tally):
             return None
-        return partitions_after_slow_start(self._tally, mix, max_s)
+        partitions = partitions_after_slow_start(self._tally, mix, max_s)
+        return partitions and self._tally.shallow_bugs.adapted(partitions)
 
     def learn(self, outcome: Outcome) -> None:
         """Note how a run has ended."""
@@ -78,7 +79,7 @@ class Chooser:
         mix = self._choose(number, max_s=most_s)
         if mix is None:
             return None
-        mix = self._fitted_to_costs(mix, most_s)
+        mix = self._tally.shallow_bugs.adapted(self._fitted_to_costs(mix, most_s))
         system = self._space.system
         if not system.has_sql:
             return mix

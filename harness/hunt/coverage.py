@@ -62,6 +62,8 @@ def account_of(space: Space, outcomes: Sequence[Outcome], why_too_large: str = "
     _enter_combinations(account, space, outcomes)
     _enter_points(account, outcomes)
     _enter_failover(account, outcomes)
+    if any(outcome.attempt.mix.stale_reads for outcome in outcomes):
+        account.leave_out(KINDS_OF_RUN, "stale reads under faults", "reads are stale even without a fault")
     _enter_runs(account, space, outcomes)
     return account
 
@@ -225,9 +227,7 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
     max_nodes_served = max(
         (outcome.attempt.mix.nodes for outcome in outcomes if outcome.reached == "load"), default=0
     )
-    rechecked_runs = {
-        outcome.attempt.rechecks for outcome in outcomes if outcome.is_judged or outcome.ending == "excluded"
-    }
+    rechecks = {outcome.attempt.rechecks: outcome for outcome in outcomes}
     for outcome in outcomes:
         mix = outcome.attempt.mix
         case = f"run {outcome.attempt.number}"
@@ -245,7 +245,7 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
         elif outcome.blocks_pass and not broke:
             account.leave_out(RUNS, case, outcome.why, Effect.UNKNOWN)
         elif outcome.doubted:
-            is_unresolved = _is_in_doubt(outcome, was_rechecked=outcome.attempt.number in rechecked_runs)
+            is_unresolved = _is_in_doubt(outcome, rechecks.get(outcome.attempt.number))
             account.leave_out(RUNS, case, outcome.why, Effect.UNKNOWN if is_unresolved else Effect.INCOMPLETE)
         elif broke or was_dropped_during_load:
             account.leave_out(RUNS, case, f"the workload {culprit} broke: {outcome.why}", Effect.UNKNOWN)
@@ -257,7 +257,7 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
             account.leave_out(RUNS, case, _UNJUDGED[outcome.ending])
 
 
-def _is_in_doubt(outcome: Outcome, *, was_rechecked: bool) -> bool:
+def _is_in_doubt(outcome: Outcome, recheck: Outcome | None) -> bool:
     """Return whether a failure that the machine may have caused still keeps the hunt from passing.
 
     A recheck that passes clears a missed deadline. It does not clear a loss of data, because such a bug depends on
@@ -265,4 +265,8 @@ def _is_in_doubt(outcome: Outcome, *, was_rechecked: bool) -> bool:
     """
     if outcome.suspect is None:
         return False
+    if recheck is None:
+        return True
+    has_started_alone = outcome.reached == "start" and recheck.reached == "load"
+    was_rechecked = recheck.is_judged or recheck.ending == "excluded" or has_started_alone
     return not was_rechecked or any(map(is_about_data, (outcome.suspect, *outcome.suspects)))

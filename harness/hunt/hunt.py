@@ -23,6 +23,7 @@ from zipfile import BadZipFile, ZipFile
 
 from msgspec import structs
 
+from crosswind.checkers.runs import exits
 from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import PlanError
 from crosswind.harness.hunt.capacity import Capacity
@@ -33,7 +34,15 @@ from crosswind.harness.hunt.job import GRACE_S, JUDGED_WITHIN_S, Job, JobResult
 from crosswind.harness.hunt.planner.costs import CALM_S
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space, plan_of
-from crosswind.harness.hunt.stalls import READ_EARLY, STALLED, confirm_suspects, recheck, set_aside
+from crosswind.harness.hunt.stalls import (
+    CROWDED,
+    READ_EARLY,
+    STALLED,
+    confirm_suspects,
+    have_coexisted,
+    recheck,
+    set_aside,
+)
 from crosswind.harness.planning.network import HOSTS
 from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.reports.hunt.groups import Case, grouped
@@ -54,6 +63,11 @@ AVOIDED = 20
 # A run that the time limit interrupts gets this share of the limit to stop and be judged, but at least this long.
 OVERTIME_SHARE = 0.1
 MIN_OVERTIME_S = 20.0
+# The directories of this many runs without a verdict are kept. Further ones seldom show anything new.
+UNDECIDED_KEPT = 10
+# A smaller cluster gets this multiple of the longest start so far, but at least this long, to begin its operations.
+START_MARGIN = 3
+MIN_START_S = 10.0
 DISTURBED = "a cluster did not start beside another, but did alone; so the hunt went on with one at a time"
 
 
@@ -87,6 +101,7 @@ class Hunt:
         self._clock = clock
         self._capacity = capacity
         self._crowded_runs: set[int] = set()  # the runs that started beside others
+        self._beside: dict[int, int] = {}  # {an active run: the most other clusters that it has met}
         self._notes: list[str] = []
         self._chooser = Chooser(space)
         self._jobs: dict[int, Job] = {}  # of the running attempts
@@ -153,6 +168,8 @@ class Hunt:
             self._crowded_runs.add(attempt.number)
         self._last_number = attempt.number
         self.running[attempt.number] = attempt
+        for number in self.running:
+            self._beside[number] = max(self._beside.get(number, 0), len(self.running) - 1)
         job = self._with_alternative(self._job_for(attempt, options))
         self._jobs[attempt.number] = job
         return job
@@ -202,6 +219,7 @@ class Hunt:
         if task.after_slow_start and attempt.mix.nemeses != task.attempt.mix.nemeses:
             self._chooser.replace(task.attempt.mix, attempt.mix)
         outcome.at_s = round(self.spent_s, 1)
+        outcome.beside = self._beside.pop(attempt.number, 0)
         self._set_aside_if_machine_suspected(outcome)
         if outcome.ending == "cut" and task.within_s >= self._timeout_s(attempt):
             # The run had its full time, so it was not the end of the hunt that cut it short.
@@ -218,7 +236,7 @@ class Hunt:
         self._learn(outcome)
         self.findings = grouped(self.outcomes)
 
-        if result.archive:
+        if result.archive and self._keeps_directory(outcome):
             with self._saving():
                 self._unpack_run(outcome, result.archive)
         if not outcome.directory:
@@ -228,6 +246,12 @@ class Hunt:
         with self._saving():
             self._journal.append(outcome)
         self.report(complete=False)
+
+    def _keeps_directory(self, outcome: Outcome) -> bool:
+        if outcome.ending == "no" or outcome.suspect or outcome.blocks_pass:
+            return True
+        kept_count = sum(bool(run.directory) and not run.is_judged for run in self.outcomes)
+        return outcome.ending != "cut" and kept_count < UNDECIDED_KEPT
 
     def tick(self) -> bool:
         """Show the progress, and return whether the hunt goes on."""
@@ -278,8 +302,8 @@ class Hunt:
             for topic, warning in outcome.warnings.items():
                 first_by_topic.setdefault(topic, f"run {outcome.attempt.number}: {warning}")
         warnings |= dict.fromkeys(first_by_topic.values())
-        delays = filter(None, [summary.overrun, summary.stalls])
-        summary = replace(summary, warnings=[*warnings, *self._notes, *delays])
+        notes = filter(None, [summary.allowed_stale_reads, *self._notes, summary.overrun, summary.stalls])
+        summary = replace(summary, warnings=[*warnings, *notes])
         with self._saving():
             RunDirectory(directory).write_report(page(summary))
         return replace(summary, unsaved=self.unsaved)
@@ -366,6 +390,8 @@ class Hunt:
         served_runs = [outcome for outcome in self.outcomes if outcome.reached == "load"]
         if not served_runs or attempt.mix.nodes >= min(outcome.attempt.mix.nodes for outcome in served_runs):
             return None
+        if starts_s := [outcome.times.start_s for outcome in served_runs if outcome.times]:
+            return max(MIN_START_S, START_MARGIN * max(starts_s))
         overheads_s = (outcome.took_s - outcome.attempt.mix.time_limit_s for outcome in served_runs)
         return 10 + 2 * max(served_runs[0].took_s, *overheads_s)
 
@@ -427,10 +453,12 @@ class Hunt:
         # missing peers. So a dropped run points to the machine only if it had at least the usual count.
         gave_up = outcome.ending == "dropped" and attempt.mix.nodes >= self._space.nodes[0]
         failed_to_start = outcome.reached == "start" and (outcome.ending == "no" or gave_up)
+        # Another cluster can make a node exit by holding its port or its file. It cannot if two have run side by side.
+        has_crashed = failure is not None and failure.kind == exits.KIND and have_coexisted(self.outcomes)
         if may_be_stall:
             set_aside(outcome, STALLED)
-        elif is_crowded and failed_to_start:
-            set_aside(outcome, "it started beside other clusters")
+        elif is_crowded and failed_to_start and not has_crashed:
+            set_aside(outcome, CROWDED)
         elif outcome.stall_s and gave_up and failed_to_start:
             set_aside(outcome, STALLED)
 
@@ -438,7 +466,7 @@ class Hunt:
         """Allow fewer clusters after a stall, and only one if a cluster starts alone but not beside others."""
         if self._capacity is None:
             return
-        self._capacity.note_end(len(self.running), stalled=outcome.stall_s > 0)
+        self._capacity.note_end(len(self.running), stalled=outcome.stall_s > 0, had_faults=outcome.faults > 0)
         # If this run is a recheck, find the original run that it repeats.
         original = next(
             (earlier for earlier in self.outcomes if earlier.attempt.number == outcome.attempt.rechecks), None
@@ -518,7 +546,7 @@ class Hunt:
         self._points[nodes] = merged(self._points[nodes], outcome.points)
 
     def _unpack_run(self, outcome: Outcome, archive: bytes) -> None:
-        """Unpack a failing run into the hunt's directory."""
+        """Unpack a run into the hunt's directory."""
 
         def unpack(path: Path) -> None:
             try:

@@ -67,7 +67,7 @@ class Job(Struct, frozen=True):
 
 
 class JobResult(Struct, frozen=True):
-    """The result of a job. archive: a failing run's directory, as a ZIP file"""
+    """The result of a job. archive: the run's directory as a ZIP file, if it failed or has no verdict"""
 
     outcome: Outcome
     archive: bytes = b""

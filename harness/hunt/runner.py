@@ -114,15 +114,20 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     except RecordError as read_error:
         outcome = Outcome(attempt, "unknown", error_message or str(read_error), "start")
     outcome.why = words.without_middle(words.visible(outcome.why), _MAX_QUOTED_CHARACTERS)
-    # Only a run that has found a violation ("no") is archived.
-    if run is None or outcome.ending != "no":
+    if run is None or outcome.ending in ("yes", "excluded"):
         tell(outcome)
         return JobResult(outcome)
+    return _with_archive(job, plan, run, outcome, scratch, tell)
 
+
+def _with_archive(
+    job: Job, plan: Plan, run: Run, outcome: Outcome, scratch: Path, tell: Callable[[Outcome], object]
+) -> JobResult:
+    """Return the result of a run that failed or has no verdict, with the command that repeats it and its files."""
     # One command reproduces all failures of the run. Each failure's schedule holds the faults that began before it, so
     # the longest one covers them all. If that is empty, the run's whole schedule is used.
     schedules = [failure.schedule for failure in (*outcome.new_failures, *outcome.suspects)]
-    schedule = max(schedules, key=len) or run.meta["schedule"]
+    schedule = max(schedules, key=len, default=[]) or run.meta["schedule"]
     if schedule:
         run.meta["command"] = job.command
     outcome.command = run.meta["command"]
@@ -166,7 +171,7 @@ def _plan_of_job(job: Job, began_s: float) -> Plan:
 
 
 def _archive(run: Run, scratch: Path) -> bytes:
-    """Write a failing run's metadata, results and report, and return its directory as a ZIP file."""
+    """Write a run's metadata, results and report, and return its directory as a ZIP file."""
     RunDirectory(run.path).write_run(run.meta)
     RunDirectory(run.path).write_results(run.verdicts or ())
     RunDirectory(run.path).write_report(render(run))

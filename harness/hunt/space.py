@@ -64,6 +64,8 @@ def plan_of(options: Options, mix: Mix, **more: Any) -> Plan:
     if options.consistency and not TRANSACTIONAL.isdisjoint(mix.workloads):
         more["consistency"] = ",".join(options.consistency)
     more |= asdict(mix) | {"may_skip": mix.takes_turns}
+    if more.pop("runs_to_end"):
+        more["fail_fast"] = False
     return Plan(
         system=options.system, checks=options.checks, network=options.network, ssh=options.ssh, **more
     )

@@ -6,17 +6,20 @@ Such a run counts as unknown, and is repeated while no other cluster runs. A wro
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from itertools import pairwise
+
+from msgspec import structs
 
 from crosswind.checkers.classics.counter_bounds import NAME as COUNTER_BOUNDS
 from crosswind.checkers.history import History
 from crosswind.checkers.host import lag_within
 from crosswind.checkers.runs.stale_reads import LINEARIZABLE_WRITES, LOST
 from crosswind.checkers.words import NS_PER_S
-from crosswind.harness.hunt.follow_up import faults_of, mix_for
-from crosswind.harness.hunt.space import plan_of
+from crosswind.harness.hunt.follow_up import SHORTEST_RUN_S, faults_of, mix_for
+from crosswind.harness.hunt.space import CALM, plan_of
 from crosswind.nemesis.schedule import in_order, to_json
-from crosswind.reports.hunt.journal import Attempt, Failure, Options, Outcome
+from crosswind.reports.hunt.journal import MANY_KEYS, QUIET_TIME, Attempt, Failure, Options, Outcome
 
 # The machine has stalled if it kept a timer or a disk sync waiting so long at once, or for this share of the time.
 STALL_S = 1.0
@@ -31,6 +34,7 @@ _DEADLINE_ANOMALIES = {
     "stalled-watch": "start",
 }
 STALLED = "the machine stalled"
+CROWDED = "it started beside other clusters"
 READ_EARLY = "the hunt had no time to wait for `settled`, so this may only be late; raise --time-limit"
 _LATE_ELEMENTS = ("lost-element", "revived-element")
 
@@ -81,6 +85,16 @@ def _is_loss_by_stale_read(failure: Failure) -> bool:
     return is_loss and failure.checker in (LINEARIZABLE_WRITES, COUNTER_BOUNDS)
 
 
+def have_coexisted(outcomes: Sequence[Outcome]) -> bool:
+    """Return whether two clusters have served their clients at the same time. Then they share no port or file."""
+    loads = []
+    for outcome in outcomes:
+        if outcome.times and outcome.beside:
+            began_s = outcome.at_s - outcome.took_s + outcome.times.start_s
+            loads.append((began_s, began_s + outcome.times.load_s))
+    return any(later_began_s < ended_s for (_, ended_s), (later_began_s, _) in pairwise(sorted(loads)))
+
+
 def set_aside(outcome: Outcome, cause: str) -> None:
     """Change a run's outcome to "unknown". cause: the problem of the machine that may have caused the failure"""
     description = outcome.failure.headline if outcome.failure else outcome.why
@@ -108,6 +122,12 @@ def confirm_suspects(outcome: Outcome, found_symptoms: Collection[str]) -> None:
 def recheck(options: Options, doubted: Outcome, number: int) -> Attempt:
     """Return an attempt that repeats the run `doubted`, which may have failed because of the machine."""
     original = doubted.attempt
+    if doubted.reached == "start" and original.schedule is None and original.mix.nemeses != CALM:
+        # Only the start is in doubt. A short load makes sure that the hunt has time for this run.
+        mix = structs.replace(
+            original.mix.without(MANY_KEYS, QUIET_TIME), time_limit_s=SHORTEST_RUN_S, back_to_back=True
+        )
+        return Attempt(number, mix, rechecks=original.number)
     if doubted.suspect is None or not doubted.suspect.schedule:
         return Attempt(
             number, original.mix, schedule=original.schedule, rechecks=original.number, times=original.times

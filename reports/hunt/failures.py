@@ -10,7 +10,7 @@ from crosswind.checkers.history import Call
 from crosswind.checkers.runs.maintained import MAINTENANCE
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
-from crosswind.reports.findings import RunFinding, find
+from crosswind.reports.findings import RunFinding, cited, find
 from crosswind.reports.hunt.journal import Failure
 from crosswind.reports.hunt.names import name_of, workloads_in
 from crosswind.reports.measure import Measured
@@ -89,8 +89,19 @@ def failure_in(run: Run, measured: Measured, finding: RunFinding) -> Failure:
         checker=finding.checker,
         proof=tuple(as_lines(finding.proof)),
         causes=tuple(finding.causes),
+        answered_by=_answered_by(measured, finding),
         showed_at_end=shown_ns >= run.history.facts.get("phases", {}).get("final", math.inf),
     )
+
+
+def _answered_by(measured: Measured, finding: RunFinding) -> dict[str, tuple[int, ...]]:
+    """Return {node: the indices of the operations that it answered}, for the operations that a finding cites."""
+    indices_by_node: dict[str, tuple[int, ...]] = {}
+    for call in calls_named(measured, cited(finding.anomaly)):
+        node = call.completion.node if call.completion else None
+        if node and call.type != "info":
+            indices_by_node[node] = (*indices_by_node.get(node, ()), call.invoke.index)
+    return indices_by_node
 
 
 def _shown_ns(measured: Measured, finding: RunFinding) -> float:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from crosswind.checkers.words import count
 from crosswind.reports.ci import Listed, SearchResult
 from crosswind.reports.hunt.groups import failure_of
-from crosswind.reports.hunt.summary import Summary, describe_run, frequency, related_runs
+from crosswind.reports.hunt.summary import Summary, answers, describe_run, frequency, related_runs
 
 
 def for_ci(summary: Summary) -> SearchResult:
@@ -17,6 +17,8 @@ def for_ci(summary: Summary) -> SearchResult:
         name = str(group.name)
         message = failure_of(run).headline
         text = [message, f"with:  {run.attempt.mix}", f"seen:  {frequency(group)}", f"again: {run.command}"]
+        if nodes := answers(failure_of(run)):
+            text.insert(1, f"nodes: {nodes}")
         for label, related in related_runs(group):
             text += [f"{label}: {describe_run(related)}", f"  again: {related.command}"]
         findings.append(Listed(name, "new", message, name, text, run.command))

@@ -168,7 +168,8 @@ def grouped(outcomes: Sequence[Outcome]) -> list[Group]:
     groups: list[Group] = []
     for name, case in general_first:
         for group in groups:
-            if group.name.covers(name, case.first.failed_workload) or _explains(group.cases[0], case):
+            is_covered = group.name.covers(name, case.first.failed_workload)
+            if is_covered or _explains(group.cases[0], case) or _needs_no_point(group.name, case):
                 group.cases.append(case)
                 break
         else:
@@ -205,6 +206,17 @@ def _explains(shrunk: Case, other: Case) -> bool:
     return all(
         any(includes(other_fault, fault) for other_fault in other_name.faults) for fault in name.faults
     )
+
+
+def _needs_no_point(general: Name, case: Case) -> bool:
+    """Return whether a case at a crash point has a symptom that a weaker or equal fault causes at any moment.
+
+    For example, a system that loses its data in every kill also loses it when the power fails at a certain disk call.
+    """
+    name = case.failure.name
+    if not case.is_at_point or general.place or general.symptom != name.symptom:
+        return False
+    return all(any(includes(fault, weaker) for fault in name.faults) for weaker in general.faults)
 
 
 def _size(outcome: Outcome) -> tuple[int, bool, int]:

@@ -61,7 +61,10 @@ class Options(Struct, frozen=True, tag="options"):
 
 
 class Mix(Struct, frozen=True):
-    """The settings that a hunt has chosen for one run. Each setting becomes a field of the run's plan."""
+    """The settings that a hunt has chosen for one run. Each setting becomes a field of the run's plan.
+
+    runs_to_end: whether the run goes on after a violation. It overrides the plan's `fail_fast`
+    """
 
     workload: str
     nemeses: tuple[str, ...]
@@ -78,6 +81,8 @@ class Mix(Struct, frozen=True):
     turns: tuple[str, ...] = ()
     sql_variations: str | None = None
     background_maintenance: bool = False
+    stale_reads: bool = False
+    runs_to_end: bool = False
 
     def __str__(self) -> str:
         nodes = f"{self.nodes} node{('s' if self.nodes > 1 else '')}"
@@ -89,6 +94,8 @@ class Mix(Struct, frozen=True):
         parts = [self.workload, faults, nodes, *self.shapes]
         if self.sql_variations:
             parts.append(f"SQL: {self.sql_variations}")
+        if self.stale_reads:
+            parts.append("stale reads allowed")
         return ", ".join(parts)
 
     @property
@@ -154,6 +161,7 @@ class Failure(Struct, frozen=True):
     sql:      the statements of each operation that shows the violation, if the SQL client sent them
     checker:  the checker that found the violation; "" in journals of earlier releases
     showed_at_end: whether the violation appeared only in the final reads, or has no time
+    answered_by: {node: the indices of the violation's operations that it answered}
     proof, causes: if Raft's messages show the violation, the steps that prove it, and its usual causes
     """
 
@@ -169,6 +177,7 @@ class Failure(Struct, frozen=True):
     showed_at_end: bool = False
     proof: tuple[str, ...] = ()
     causes: tuple[str, ...] = ()
+    answered_by: dict[str, tuple[int, ...]] = {}
 
     @property
     def source(self) -> tuple[str, str, bool]:
@@ -243,6 +252,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     memory_share: the largest share of the available memory that the cluster used
     read_early: whether the time limit made the final reads begin before the system had settled
     hung:      whether the run's process had to be killed. It is then unknown how far the run had come
+    beside:    the greatest number of the hunt's other clusters that ran at the same time
     blocks_pass: whether the run showed a sign of a bug that no passing run refutes, such as data that stays unreadable
     """
 
@@ -281,6 +291,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     hung: bool = False
     blocks_pass: bool = False
     mapping: list[str] = []
+    beside: int = 0
 
     @property
     def failures(self) -> list[Failure]:

@@ -24,6 +24,8 @@ _KINDS = {
     "no-recovery": "node-stuck",
 }
 _SYMPTOMS = {kind: symptom for symptom, kinds in _KINDS.items() for kind in kinds.split()}
+# {a workload whose reads must be fresh: the symptom of a stale read}
+STALE_SYMPTOMS = {"register": "not-linearizable", "append": "not-linearizable", "counter": "below-bounds"}
 _WORDS_OF_A_CRASH = 6
 
 

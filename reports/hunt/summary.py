@@ -1,10 +1,8 @@
-"""The final summary of a hunt, for the terminal and as HTML."""
+"""The final summary of a hunt, and its HTML page. screen.py prints it on the terminal."""
 
 from __future__ import annotations
 
-import os
 import statistics
-import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -19,7 +17,7 @@ from crosswind.reports import points, words
 from crosswind.reports.account import Account, Effect, Entry
 from crosswind.reports.hunt.groups import Group, failure_of, grouped
 from crosswind.reports.hunt.journal import Failure, Options, Outcome
-from crosswind.reports.hunt.names import NO_FAULT, Name
+from crosswind.reports.hunt.names import NO_FAULT
 from crosswind.reports.hunt.units import (
     COMBINATIONS,
     FAULTS,
@@ -43,13 +41,13 @@ ENDINGS = {
     "dropped": "dropped",
     "cut": "cut short",
 }
-WIDTH = 100
 # A hunt has ended early, or late, at these multiples of its time limit.
 EARLY = 0.75
 LATE = 1.15
 # A pass is incomplete if the hunt has tried less than this share of the kinds of fault that it could have tried.
 SMALL_PART = 0.5
 DOUBTS_TOLD = 3
+OPERATIONS_TOLD = 4
 RUNS_LISTED = 300
 # {a unit of the account: its label}, for the units whose cases are listed by name
 LISTED = {WORKLOADS: "workloads", FAULTS: "faults", NODES: "nodes", SHAPES: "shapes"}
@@ -166,11 +164,31 @@ class Summary:
         stalled_runs = [outcome for outcome in self.outcomes if outcome.stall_s]
         if not stalled_runs:
             return ""
+        if clusters := max(run.beside for run in stalled_runs):
+            remedy = f"it ran up to {clusters + 1} clusters at once, and --jobs=1 runs only one"
+        else:
+            remedy = "one cluster was too much for the free cores; free some, or raise --time-limit"
         return (
             f"the machine stalled {len(stalled_runs)} of {count(len(self.outcomes), 'run')}, for"
             f" {sum(run.stall_s for run in stalled_runs):.0f} s in all, so the hunt tried less;"
-            " stop other work, or raise --time-limit"
+            f" {remedy}"
         )
+
+    @property
+    def allowed_stale_reads(self) -> str:
+        """Say that the hunt has allowed stale reads in some runs; "" if it has not."""
+        runs = sum(outcome.attempt.mix.stale_reads for outcome in self.outcomes)
+        if not runs:
+            return ""
+        return (
+            f"{count(runs, 'run')} with faults allowed stale reads, because those that need no fault would hide"
+            " other bugs. A stale read that only a fault causes was not noticed in these runs"
+        )
+
+    @property
+    def mapping(self) -> list[str]:
+        """Return the lines that say which fields of the nodes' messages were read as which of Raft's."""
+        return max((outcome.mapping for outcome in self.outcomes), key=len, default=[])
 
     @property
     def blockers(self) -> list[str]:
@@ -269,13 +287,9 @@ class Summary:
 
     @property
     def doubts(self) -> list[Outcome]:
-        """Return the unknown runs, then the vacuous ones."""
-        return [
-            outcome
-            for ending in ("unknown", "vacuous")
-            for outcome in self.outcomes
-            if outcome.ending == ending
-        ]
+        """Return the unknown runs, then the vacuous ones. Those that showed a possible failure come first."""
+        runs = [outcome for outcome in self.outcomes if outcome.ending in ("unknown", "vacuous")]
+        return sorted(runs, key=lambda run: (run.ending == "vacuous", run.suspect is None))
 
     @property
     def gaps(self) -> list[str]:
@@ -362,11 +376,14 @@ def frequency(finding: Group) -> str:
     parts += [f"{name} needs no fault, and may be the same bug" for name in main_case.fault_free_names]
     # These cases joined the finding by a guess, although its name does not cover them.
     guessed_names = {
-        str(case.failure.name)
+        (str(case.failure.name), case.is_at_point and not case.is_mixed)
         for case in finding.cases
         if not finding.name.covers(case.failure.name, case.first.failed_workload)
     }
-    parts += [f"{name} was not shrunk, and may be another bug" for name in sorted(guessed_names)]
+    for name, is_at_point in sorted(guessed_names):
+        parts.append(
+            f"also seen as {name}" if is_at_point else f"{name} was not shrunk, and may be another bug"
+        )
     return "; ".join(parts)
 
 
@@ -426,110 +443,15 @@ def needed_sql(finding: Group) -> str:
     )
 
 
-def line(outcome: Outcome) -> str:
-    """Format the progress line that is printed for a finished run."""
-    attempt = outcome.attempt
-    purpose = "" if attempt.of is None else f" ({attempt.purpose}s run {attempt.of})"
-    purpose += "" if attempt.rechecks is None else f" (run {attempt.rechecks} again, alone)"
-    ending = "broke" if outcome.broke else ENDINGS[outcome.ending]
-    details = failure_names(outcome) if outcome.failure else words.shorten(outcome.why, WIDTH)
-    text = f"{clock(outcome.at_s):>6}  run {attempt.number:<3} {ending:<9} {attempt.mix}{purpose}"
-    return words.visible(f"{text}: {details}" if details else text)
-
-
-def text(summary: Summary) -> str:
-    """Return the page for the terminal."""
-    _, reason = summary.conclusion
-    options = summary.options
-    directory = os.path.relpath(summary.directory)
-    lines = [f"{summary.label}  {reason} ({options.system}, {clock(summary.spent_s)}, seed {options.seed})"]
-    for blocker in summary.blockers:
-        lines += _field("because", blocker)
-    for finding in summary.findings:
-        lines += ["", *_finding_lines(finding, directory)]
-    lines += ["", *_coverage_lines(summary)]
-    # `doubts` are the runs that neither passed nor failed.
-    for run in summary.doubts[:DOUBTS_TOLD]:
-        lines += _field(run.ending, f"run {run.attempt.number} ({run.attempt.mix}): {run.why}")
-    for suspicion in summary.suspicions:
-        lines += _field("unknown", suspicion)
-    for gap in summary.gaps:
-        lines += _field("not tested", gap)
-    for warning in summary.warnings:
-        lines += _field("warning", warning)
-    lines += _field("not saved", summary.unsaved)
-    return "\n".join(map(words.visible, [*lines, f"page:       {directory}/report.html"]))
-
-
-def _finding_lines(finding: Group, directory: str) -> list[str]:
-    """Return a finding's name, its details, and the lines that lead to its runs in the hunt's directory."""
-    run = finding.cases[0].shown
-    failure = failure_of(run)
-    name = finding.name
-    lines = [str(name)]
-    if failure.proof:
-        lines += _field("  rule", failure.rule)
-    lines += _field("  what", failure.headline)
-    lines += [f"    {step}" for step in failure.proof]
-    for cause in failure.causes:
-        lines += _field("  maybe", cause)
-    lines += _field("  with", str(run.attempt.mix))
-    lines += _field("  order", order(finding))
-    lines += _field("  needs", needed_sql(finding))
-    for statement in failure.sql[:DOUBTS_TOLD]:
-        lines += _field("  SQL", statement)
-    lines += _field("  seen", frequency(finding))
-    lines += _runs_of(finding, directory)
-
-    if run.reached == "start":
-        remedy = "if the system cannot run so, leave that node count or fault out with --without"
-        lines += _field("  start", f"it failed while it started for {run.attempt.mix}; {remedy}")
-    has_crash_point = name.place and name.faults != (NO_FAULT,)
-    if has_crash_point:
-        lines.append(
-            f"  exclude:  by its name, or at any crash point with --known={Name(name.symptom, name.faults)}"
-        )
-    return lines
-
-
-def _coverage_lines(summary: Summary) -> list[str]:
-    """Return the lines that say how the runs ended, and what they tried."""
-    lines = _field("runs", summary.endings) + _field("in all", summary.totals)
-    lines += _field("times", summary.times)
-    for line in max((outcome.mapping for outcome in summary.outcomes), key=len, default=[]):
-        lines += _field("read as", line)
-    for unit, label in LISTED.items():
-        tried_cases = [entry.case for entry in summary.entries(unit) if entry.tried]
-        counts = [f"{case.removeprefix('nodes=')} ({summary.tries[unit, case]})" for case in tried_cases]
-        lines += _field(label, ", ".join(counts))
-    if summary.entries(PAIRS):
-        lines += _field("pairs", f"{summary.account.count(PAIRS)} tried")
-    if summary.points:
-        lines += _field("points", f"{summary.account.count(POINTS)} tried")
-    lines += _field("excluded", ", ".join(f"{name} ({runs})" for name, runs in summary.excluded.items()))
-    return lines
-
-
-def _runs_of(finding: Group, directory: str) -> list[str]:
-    """Return the lines that lead to a finding's smallest run, and to its related runs."""
-    smallest = finding.cases[0].shown
-    lines = _report_and_command(smallest, directory, "  ")
-    printed_runs = {smallest.attempt.number}
-    for label, related in related_runs(finding):
-        lines += _field(f"  {label}", describe_run(related))
-        if related.attempt.number not in printed_runs:
-            printed_runs.add(related.attempt.number)
-            lines += _report_and_command(related, directory, "    ")
-    return lines
-
-
-def _report_and_command(run: Outcome, directory: str, indent: str) -> list[str]:
-    """Return the lines with a run's report and its command. They are not wrapped, so that they can be copied."""
-    report = f"{directory}/{run.directory}/report.html" if run.directory else "not saved"
-    lines = [f"{indent + 'report:':<12}{report}"]
-    if run.command:
-        lines.append(f"{indent + 'again:':<12}{run.command}")
-    return lines
+def answers(failure: Failure) -> str:
+    """Say which node answered which of a failure's operations; "" if it has none."""
+    descriptions = []
+    for node, indices in failure.answered_by.items():
+        operations = [f"#{index}" for index in indices[:OPERATIONS_TOLD]]
+        if len(indices) > OPERATIONS_TOLD:
+            operations.append(f"{len(indices) - OPERATIONS_TOLD} more")
+        descriptions.append(f"{node} answered {listed(operations)}")
+    return "; ".join(descriptions)
 
 
 def page(summary: Summary) -> str:
@@ -540,6 +462,7 @@ def page(summary: Summary) -> str:
         endings=ENDINGS,
         listed=LISTED,
         most=RUNS_LISTED,
+        answers=answers,
         clock=clock,
         frequency=frequency,
         order=order,
@@ -547,17 +470,4 @@ def page(summary: Summary) -> str:
         related_runs=related_runs,
         pairs=PAIRS,
         points_table=points.table,
-    )
-
-
-def _field(label: str, value: str) -> list[str]:
-    """Return the wrapped lines of a labelled value. An empty value gives no lines."""
-    indent = f"{label + ':':<12}"
-    return textwrap.wrap(
-        words.visible(value),
-        WIDTH,
-        initial_indent=indent,
-        subsequent_indent=" " * 12,
-        break_on_hyphens=False,
-        max_lines=6,
     )

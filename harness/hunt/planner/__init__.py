@@ -2,7 +2,7 @@
 
 tally.py and costs.py hold all state: what the runs have tried, and how long they took. policies.py is the ordered table
 that decides which type of run comes next. opening.py, broad.py, pairs.py and deep.py each build one type, with the
-help of weights.py, workloads.py and shapes.py.
+help of weights.py, workloads.py and shapes.py. shallow.py keeps a bug that needs no fault from ending every run.
 
 The terms of this package:
 

@@ -9,6 +9,7 @@ from crosswind.harness.hunt.pair_choice import PairChooser
 from crosswind.harness.hunt.planner.costs import (
     Costs,
 )
+from crosswind.harness.hunt.planner.shallow import ShallowBugs
 from crosswind.harness.hunt.space import ALL_PAIRS, CALM, Space
 from crosswind.nemesis import does_of
 from crosswind.nemesis.operator.maintenance import Maintenance
@@ -37,6 +38,7 @@ class Tally:
         self.costs = Costs(space)
         self.running_mixes: list[Mix] = []
         self.pair_chooser = PairChooser(space)
+        self.shallow_bugs = ShallowBugs(space)
 
         # The runs that have begun. The keys are (fault, node count) and (type of run, node count).
         self.deep_runs = Counter[Candidate]()
@@ -50,6 +52,8 @@ class Tally:
         self.deep_finds = 0
         # The failures by (name, workload, node count).
         self.failures = Counter[tuple[Name, str, int]]()
+        # The runs whose failures are counted, each with whether the planner has drawn it.
+        self._failed_runs: list[tuple[Outcome, bool]] = []
         # The runs in which a family of faults had no effect.
         self.runs_without_effect = Counter[str]()
         # For each workload and fault, how many of its runs in a row had no verdict.
@@ -128,22 +132,52 @@ class Tally:
             # A known finding ended the run. Another run of this fault would only show that finding again.
             self.tried.update(mix.nemeses)
 
+        blames_maintenance = any(suspects_maintenance(failure.name) for failure in outcome.failures)
+        if is_drawn and mix.background_maintenance and blames_maintenance:
+            # Later runs have no maintenance in the background, so this failure cannot mask other bugs in them.
+            # But it may have masked one in this run, so the run's faults get another turn.
+            self.tried.difference_update(outcome.faults_tried)
+        if outcome.failures:
+            self.shallow_bugs.learn(outcome)
+            self._failed_runs.append((outcome, is_drawn))
+            self._forget_runs_ended_by_stale_reads()
+            self._count_failures()
+
+    def _forget_runs_ended_by_stale_reads(self) -> None:
+        """Give another turn to the faults of the runs that showed only stale reads which need no fault."""
+        for outcome, is_drawn in list(self._failed_runs):
+            if not all(self.shallow_bugs.explains(outcome, failure) for failure in outcome.failures):
+                continue
+            self._failed_runs.remove((outcome, is_drawn))
+            mix = outcome.attempt.mix
+            if is_drawn and mix.nemeses != CALM:
+                self._add_runs(mix, -1)
+                self.tried.difference_update(single_faults(mix))
+
+    def _count_failures(self) -> None:
+        """Count all failures anew, because a later run may show that an earlier failure needed no fault."""
+        self.failures.clear()
+        self._blamed_faults.clear()
+        for outcome, is_drawn in self._failed_runs:
+            self._count_failures_of(outcome, is_drawn=is_drawn)
+        self._clear_bystanders()
+
+    def _count_failures_of(self, outcome: Outcome, *, is_drawn: bool) -> None:
+        mix = outcome.attempt.mix
         for failure in outcome.failures:
+            if self.shallow_bugs.explains(outcome, failure):
+                continue  # It cannot end a later run, so there is nothing to avoid.
             key = failure.name, outcome.workload_of(failure), mix.nodes
             # A run that was not drawn repeats or shrinks an earlier failure. It counts only failures that are new.
             if is_drawn or not self.failures[key]:
                 self.failures[key] += 1
             if mix.background_maintenance and suspects_maintenance(failure.name):
-                # Later runs have no maintenance in the background, so this failure cannot mask other bugs in them.
-                # But it may have masked one in this run, so the run's faults get another turn.
-                self.tried.difference_update(outcome.faults_tried if is_drawn else ())
                 continue
             # `failure.blamed` is the number of the step that most likely caused the failure.
             blamed_nemeses = (
                 step["nemesis"] for step in failure.schedule if step["number"] == failure.blamed
             )
             self._blamed_faults[failure.name].update(harms(blamed_nemeses))
-        self._clear_bystanders()
 
     def _clear_bystanders(self) -> None:
         """Forget each failure that also occurred with only some of its faults.

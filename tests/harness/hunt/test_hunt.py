@@ -26,7 +26,8 @@ from crosswind.nemesis.schedule import draw, to_json
 from crosswind.reports.hunt.groups import grouped
 from crosswind.reports.hunt.journal import FILE, Attempt, Failure, Journal, Mix, Options, Outcome, read
 from crosswind.reports.hunt.names import Name, is_excluded, name_of
-from crosswind.reports.hunt.summary import frequency, order, text
+from crosswind.reports.hunt.screen import text
+from crosswind.reports.hunt.summary import frequency, order
 from crosswind.reports.stored.record import RecordError
 from crosswind.system.sql import example
 from tests.systems.stores import described

@@ -10,9 +10,9 @@ from crosswind.harness.hunt.capacity import BACK_OFF_S, Capacity, Reading, read_
 from crosswind.harness.hunt.hunt import DISTURBED, Hunt
 from crosswind.harness.hunt.job import JobResult
 from crosswind.harness.hunt.sources import Sources
-from crosswind.harness.hunt.space import Space
-from crosswind.harness.hunt.stalls import may_be_stall
-from crosswind.reports.hunt.journal import Failure, Journal, Options, Outcome
+from crosswind.harness.hunt.space import Space, plan_of
+from crosswind.harness.hunt.stalls import may_be_stall, recheck
+from crosswind.reports.hunt.journal import Attempt, Failure, Journal, Mix, Options, Outcome, Times
 from crosswind.reports.hunt.names import Name
 from tests.harness.hunt.test_hunt import STORE, answer, any_machine, correct  # noqa: F401
 
@@ -62,7 +62,7 @@ class Machine:
 )
 def test_clusters_are_added_while_cores_and_memory_are_free(given, most):
     machine = Machine(**given)
-    machine.hunt(time_s=30)
+    machine.hunt(time_s=45)
     assert max(machine.counts) == most
 
 
@@ -79,15 +79,52 @@ def test_a_quiet_moment_of_costly_clusters_adds_none():
 
 @pytest.mark.parametrize("stalled", [False, True])
 def test_a_run_that_met_a_stall_is_not_replaced_for_a_while(stalled):
-    machine = Machine()
+    machine = Machine(cores=3)
     capacity = Capacity(64, machine.read)
     for _ in range(3):
         capacity.note_start()
     capacity.note_end(2, stalled=stalled)
     machine.now_s = BACK_OFF_S - 1
+    capacity.note_end(1, stalled=False)
     assert capacity.has_room(2) != stalled
     machine.now_s += 2
+    capacity.note_end(1, stalled=False)
     assert capacity.has_room(2)
+
+
+@pytest.mark.parametrize("had_faults", [False, True])
+def test_only_a_run_with_faults_shows_that_there_is_room_for_more_clusters_than_cores(had_faults):
+    machine = Machine()
+    capacity = Capacity(64, machine.read)
+    for _ in range(2):
+        capacity.note_start()
+    machine.now_s = 5
+    assert not capacity.has_room(2)
+    capacity.note_end(1, stalled=False, had_faults=had_faults)
+    assert capacity.has_room(2) == had_faults
+
+
+@pytest.mark.parametrize(("others", "remedy"), [(0, "--jobs=1"), (4, "one cluster was too much")])
+def test_a_stall_is_blamed_on_the_hunts_own_clusters_if_it_had_several(others, remedy):
+    summary = Machine(others=others).hunt(lambda it, _: it.number == 3 and Outcome(it, "yes", stall_s=2), 30)
+    assert remedy in summary.stalls
+
+
+def test_a_node_that_exits_beside_others_is_a_finding_once_two_clusters_have_coexisted():
+    def model(attempt, _):
+        if attempt.number == 6:
+            return Outcome(attempt, "no", reached="start", failure=EXIT)
+        return Outcome(attempt, "yes", faults=1, times=Times(1, attempt.mix.time_limit_s, 1))
+
+    summary = Machine().hunt(model)
+    (finding,) = summary.findings
+    assert finding.cases[0].first.beside
+
+
+def test_a_failed_start_is_rechecked_by_a_short_run():
+    doubted = Outcome(Attempt(1, Mix("set", ("kill",), 3, time_limit_s=40)), "unknown", reached="start")
+    options = Options(STORE, 1)
+    assert plan_of(options, recheck(options, doubted, 2).mix).length_s == 3
 
 
 @pytest.mark.parametrize(("again", "verdict"), [(False, "yes"), (True, "no")])

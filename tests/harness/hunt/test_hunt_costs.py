@@ -14,7 +14,7 @@ from crosswind.harness.planning.time_budget import SLOW_START_S, TimeBudget
 from crosswind.reports.hunt.for_ci import for_ci
 from crosswind.reports.hunt.journal import Attempt, Failure, Mix, Options, Outcome, Times
 from crosswind.reports.hunt.names import Name
-from crosswind.reports.hunt.summary import text
+from crosswind.reports.hunt.screen import text
 from tests.harness.hunt.test_hunt import STORE, answer, any_machine, broken_by, correct, drawn, hunted, mixes  # noqa: F401
 from tests.systems.stores import described, slow
 

@@ -19,7 +19,8 @@ from crosswind.reports.account import Status
 from crosswind.reports.hunt import units
 from crosswind.reports.hunt.journal import FILE, Attempt, Failure, Journal, Mix, Options, Outcome, read
 from crosswind.reports.hunt.names import Name
-from crosswind.reports.hunt.summary import ENDINGS, text
+from crosswind.reports.hunt.screen import text
+from crosswind.reports.hunt.summary import ENDINGS
 from crosswind.reports.stored.record import RecordError, RunDirectory
 from crosswind.workloads import WORKLOADS
 from tests.harness.hunt.test_hunt import STORE, any_machine, broken_by, correct, hunted  # noqa: F401

@@ -7,6 +7,8 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from crosswind.checkers.history import History
+from crosswind.checkers.linearizability import linearizability
 from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.harness.cli import main
 from crosswind.harness.hunt import runner
@@ -15,8 +17,9 @@ from crosswind.reports.ci import as_annotations, as_json, as_junit, step_summary
 from crosswind.reports.hunt.for_ci import for_ci
 from crosswind.reports.hunt.journal import FILE, Attempt, Failure, Mix, Options, Outcome
 from crosswind.reports.hunt.names import Name, harms
-from crosswind.reports.hunt.summary import line, text
+from crosswind.reports.hunt.screen import ROWS, line, text
 from crosswind.reports.stored.record import Run
+from tests.checkers.build import ops, read, write
 from tests.harness.hunt.test_hunt import STORE, any_machine, hunted  # noqa: F401
 from tests.reports.test_own_terms import S, call, fault, history
 
@@ -238,3 +241,53 @@ def test_the_totals_count_the_faults_of_runs_without_a_verdict(resume, ending, l
     for output in (report.terminal, report.page):
         assert f"3 faults in 1 run that neither passed nor failed ({label})" in output
     assert "no effect" not in report.terminal
+
+
+def test_a_finding_names_the_nodes_that_answered(resume):
+    operations = ops(
+        write(1, "k", 1, 0, 1, node="node-1"),
+        write(2, "k", 2, 2, 3, node="node-1"),
+        read(3, "k", 1, 4, 5, node="node-3"),
+    )
+    stale = History(operations, facts={"phases": {"load": 0}})
+    mix = Mix("register", ("none",), 3)
+    run = Run(Path(), {"plan": {"workload": mix.workload}, "schedule": []}, stale, [linearizability(stale)])
+    job = SimpleNamespace(attempt=Attempt(1, mix), options=Options(STORE, 1))
+    report = resume([runner._outcome(job, run, "", None)])
+    for output in (report.terminal, report.page, report.ci):
+        assert "node-1 answered #0 and #2; node-3 answered #4" in output
+
+
+@pytest.mark.parametrize("finding_count", [0, 1, 4, 30])
+def test_the_end_is_one_screen_that_names_each_finding(finding_count):
+    failures = [
+        Failure(Name(f"symptom-{number}", ("kill",)), "", "", "long " * 50, checker=str(number))
+        for number in range(finding_count)
+    ]
+
+    def model(attempt, schedule):
+        if failures and schedule:
+            return Outcome(attempt, "no", failure=failures[0], further=tuple(failures[1:]))
+        return None
+
+    screen = text(hunted(model, time_s=30))
+    assert len(screen.splitlines()) <= ROWS
+    assert all(str(failure.name) in screen for failure in failures)
+    assert "not tested:" in screen
+
+
+@pytest.mark.parametrize(
+    ("plain", "at_point", "finding_count"),
+    [("kill", "power-off", 1), ("power-off", "kill", 2), ("kill", "disk", 2)],
+)
+def test_a_crash_point_is_not_blamed_for_what_a_weaker_fault_does_at_any_moment(
+    resume, plain, at_point, finding_count
+):
+    names = [Name("lost-write", (at_point,), "after-write-log"), Name("lost-write", (plain,))]
+    outcomes = [
+        Outcome(Attempt(number, SHARED), "no", failure=Failure(name, "", "", ""))
+        for number, name in enumerate(names, 1)
+    ]
+    report = resume(outcomes)
+    assert len(report.new) == finding_count
+    assert str(names[0]) in report.terminal

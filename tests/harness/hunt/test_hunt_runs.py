@@ -110,7 +110,15 @@ def test_the_correct_twin_passes_and_survives_ctrl_c():
     until(lambda: not processes())
     with hunting("--resume", "--time=10s") as hunt:
         assert hunt.wait() == 0
-    assert sorted(path.name for path in LATEST.iterdir()) == ["debug.log", "hunt.jsonl", "report.html"]
+    undecided = {run.directory for run in read(LATEST)[1] if not run.is_judged}
+    assert {path.name for path in LATEST.iterdir()} - undecided == {"debug.log", "hunt.jsonl", "report.html"}
+
+
+def test_a_run_without_a_verdict_keeps_its_directory():
+    Path("mydb.py").write_text(f"{STORES}\ndef undecided(history): return 'perhaps'\n")
+    with hunting("--system=mydb.py:Correct", "--check=mydb.py:undecided", *NARROW) as hunt:
+        read_until(hunt, "run 1", "unknown")
+    assert load(LATEST / "run-1").validity == "unknown"
 
 
 def test_a_node_that_does_not_start_is_one_line(capfd):
