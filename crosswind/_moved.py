@@ -231,6 +231,7 @@ MOVED = {
     },
     "harness.hunt.capacity:CGROUP": "clusters.machine.usage:CGROUP",
     "harness.hunt.job:Answer": "harness.hunt.job:JobResult",
+    **{f"reports.hunt.summary:{name}": f"reports.hunt.screen:{name}" for name in ("WIDTH", "line", "text")},
     "harness.plugin.live:CLEAR": "harness.status_line:CLEAR",
     "harness.search.kill_score:Search": "harness.search.kill_score:BugSearch",
     "harness.cli.fault:Asked": "harness.cli.fault:FaultRequest",
