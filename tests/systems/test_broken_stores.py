@@ -130,7 +130,7 @@ def name(value):
     return min(value) if isinstance(value, set) else getattr(value, "nemesis", None)
 
 
-def run(scene, store, directory, network=None, ssh=None):
+def run(scene, store, directory, network=None, ssh=None, keys=None):
     steps = [
         Step(0, at_s, scene.nemesis, action, scene.target, scene.options)
         for at_s, action in ((INJECT_S, "inject"), (HEAL_S, "heal"))
@@ -151,6 +151,7 @@ def run(scene, store, directory, network=None, ssh=None):
             concurrency=24,
             network=network,
             ssh=ssh,
+            keys=keys,
         )
     except PlanError as error:
         if not scene.needs:

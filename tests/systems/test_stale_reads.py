@@ -8,6 +8,7 @@ from tests.systems.test_broken_stores import KILLED, Scene, run
 pytestmark = pytest.mark.slow
 
 KILL_ALL = Scene("register", "kill", "all", KILLED)
+KEYS = 30
 
 
 @pytest.mark.parametrize(
@@ -19,6 +20,7 @@ KILL_ALL = Scene("register", "kill", "all", KILLED)
     ],
 )
 def test_only_the_declared_staleness_passes(store, validity, summary, tmp_path):
-    result, summaries = run(KILL_ALL, store, tmp_path)
+    # On few keys, new writes would replace all lost values before the final reads.
+    result, summaries = run(KILL_ALL, store, tmp_path, keys=KEYS)
     assert result.validity == validity, summaries
     assert summary in summaries

@@ -71,6 +71,7 @@ def test_a_quiet_moment_of_costly_clusters_adds_none():
     capacity = Capacity(64, machine.read)
     for _ in range(2):
         capacity.note_start()
+    capacity.note_end(1, stalled=False)  # This allows a third cluster.
     for cores, seconds, has_room in ((2, 10, False), (0, 1, False), (0.5, 12, True)):
         machine.now_s += seconds
         machine.busy_s += cores * seconds
