@@ -107,5 +107,5 @@ def _as_loss(anomaly: Anomaly, final_reads: frozenset[int]) -> Anomaly:
     """Report a final read that is too old as a lost write. Return any other anomaly unchanged."""
     if anomaly.kind not in TOO_OLD or final_reads.isdisjoint(anomaly.ops):
         return anomaly
-    message = f"{anomaly.message}. Reads may be stale, but this is a final read, after the time to catch up"
+    message = f"{anomaly.message}, and this was a final read, after the time to catch up"
     return replace(anomaly, kind=LOST, message=message)

@@ -181,7 +181,7 @@ class Summary:
         if not runs:
             return ""
         return (
-            f"{count(runs, 'run')} with faults allowed stale reads, because those that need no fault would hide"
+            f"{count(runs, 'run')} allowed stale reads, because those that need no fault would hide"
             " other bugs. A stale read that only a fault causes was not noticed in these runs"
         )
 

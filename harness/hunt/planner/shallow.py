@@ -2,7 +2,7 @@
 
 A run ends at its first violation, so a shallow bug would end every run before its faults. There are two remedies:
 
-- If reads are stale without any fault, later runs with faults allow stale reads. Their checker can then still fail for
+- If reads are stale without any fault, later runs allow stale reads. Their checker can then still fail for
   another reason, such as a lost write.
 - After any other shallow bug, later runs of that workload go on to their end, so that they still inject their faults.
 """
@@ -22,6 +22,7 @@ class ShallowBugs:
     def __init__(self, space: Space) -> None:
         self._class_allows_stale_reads = space.system.options.stale_reads
         self._failing_workloads: set[str] = set()
+        self._has_seen_stale_read = False
         self._stale_workloads = {
             workload
             for workload, symptom in STALE_SYMPTOMS.items()
@@ -35,6 +36,7 @@ class ShallowBugs:
             workload = outcome.workload_of(failure)
             if self._may_be_stale_read(outcome, failure):
                 self._stale_workloads.add(workload)
+                self._has_seen_stale_read = True
             else:
                 self._failing_workloads.update(workloads_in(workload))
 
@@ -44,9 +46,9 @@ class ShallowBugs:
         return is_stale and self._may_be_stale_read(outcome, failure)
 
     def adapted(self, mix: Mix) -> Mix:
-        """Return the mix with the remedies that its workloads need. A run without faults needs none."""
-        if mix.nemeses == CALM:
-            return mix
+        """Return the mix with the remedies that its workloads need."""
+        if mix.nemeses == CALM and not self._has_seen_stale_read:
+            return mix  # This run shows whether a known stale read is still there.
         has_stale_reads = not self._stale_workloads.isdisjoint(mix.workloads)
         return replace(
             mix,

@@ -35,13 +35,14 @@ def names(summary):
 def test_a_hunt_that_goes_on_finds_the_loss_behind_a_stale_read():
     summary = hunted(stale_store(loses_writes=True), all=True, **NARROW)
     assert names(summary) == ["not-linearizable/none/register", "lost-write/kill"]
+    assert all(mix.stale_reads for mix in mixes(summary)[1:])
 
 
 @pytest.mark.parametrize(("loses_writes", "verdict"), [(False, "yes"), (True, "no")])
 def test_a_known_stale_read_leaves_the_verdict_to_the_other_bugs(loses_writes, verdict):
     summary = hunted(stale_store(loses_writes=loses_writes, known=True), exclude=(str(STALE.name),), **NARROW)
     assert summary.conclusion[0] == verdict
-    assert "with faults allowed stale reads" in text(summary)
+    assert "allowed stale reads" in text(summary)
     assert "stale reads under faults: reads are stale even without a fault" in summary.gaps
     assert "--stale-reads" in plan_of(summary.options, mixes(summary)[1]).command
 
