@@ -61,6 +61,7 @@ class Declared(NamedTuple):
     outage: bool
     deposes: bool
     at_points: bool
+    is_scenario: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +102,7 @@ class FaultWindow:
         Runs of earlier releases did not store a declaration, so for these it is looked up by the fault's name.
         """
         stored = self.declared or released(self.nemesis)
-        return Declared._make(stored[name] for name in Declared._fields)
+        return Declared(**{name: stored[name] for name in Declared._fields if name in stored})
 
     @property
     def word(self) -> str:

@@ -181,6 +181,7 @@ class RunFacts(TypedDict, total=False):
     declared: dict[str, _Json]  # {name: its nemesis.does.Does}
     silences: list[SilentSpan]
     crash_points: list[_Json]
+    scenarios: dict[str, str]  # {each scenario of the nemesis `raft`: why it was left out, or ""}
     back_to_back: BackToBackFacts
     background: dict[str, BackgroundAction]  # by maintenance action
     errors: list[str]

@@ -25,7 +25,7 @@ from crosswind.clusters.container.leftovers import remove_after_kill
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import pipe, scratch
 from crosswind.clusters.machine.addresses import Pair, lease, remove_store_sockets
-from crosswind.clusters.machine.capture import Batch, Capture
+from crosswind.clusters.machine.capture import Batch, Capture, Orders
 from crosswind.clusters.machine.host import check_limits
 from crosswind.clusters.machine.pipe import Tell
 from crosswind.clusters.process.processes import Processes
@@ -176,7 +176,8 @@ class Supervisor(Tapping, ProcessVerbs):
         """Begin to copy the traffic between these nodes, on the links or else in the relays."""
         (self._network or self._relays).capture_between(nodes, self._capture)
 
-    async def take_capture(self) -> Batch:
+    async def take_capture(self, orders: Orders | None = None) -> Batch:
+        self._capture.obey(orders)
         return self._capture.take()
 
     async def hold_steps(

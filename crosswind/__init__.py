@@ -24,6 +24,11 @@ if sys.argv[:1] == ["-m"] and "crosswind.checkers" in getattr(sys, "orig_argv", 
     sys.excepthook = import_module("crosswind._bugs").end_process
 
 if TYPE_CHECKING:
+    from crosswind.applications.api import ExplorationFailed, IncompleteExploration, explore
+    from crosswind.applications.explore.disk.command import Command
+    from crosswind.applications.explore.running.scenario import new_key
+    from crosswind.applications.judgement.actions import Rules
+    from crosswind.applications.results.result import Exploration
     from crosswind.checkers.formats.reading import read_history
     from crosswind.checkers.history import History, HistoryError
     from crosswind.checkers.judging import judge
@@ -34,14 +39,11 @@ if TYPE_CHECKING:
     from crosswind.harness.api import run
     from crosswind.harness.by_hand.client import ClusterClient, ClusterUnavailable
     from crosswind.harness.errors import PlanError, RehearsalError
-    from crosswind.applications.api import ExplorationFailed, IncompleteExploration, explore
-    from crosswind.applications.explore.running.scenario import new_key
-    from crosswind.applications.explore.disk.command import Command
-    from crosswind.applications.judgement.actions import Rules
     from crosswind.harness.recording import Recording
     from crosswind.harness.run import Result
     from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime, eventually, start
-    from crosswind.applications.results.result import Exploration
+    from crosswind.nemesis.raft.cluster import RaftCluster
+    from crosswind.nemesis.raft.scenario import raft_scenario
     from crosswind.reports.stored.record import RecordError
     from crosswind.system.interface import Compacted, Fail, Fault, Node, Start, System
     from crosswind.system.program import Program
@@ -92,6 +94,7 @@ __all__ = [
     "ProgramClient",
     "RabbitMQ",
     "Raft",
+    "RaftCluster",
     "RecordError",
     "Recording",
     "Redis",
@@ -108,6 +111,7 @@ __all__ = [
     "explore",
     "judge",
     "new_key",
+    "raft_scenario",
     "read_history",
     "run",
     "start",
@@ -132,6 +136,8 @@ _HOMES = {
     "harness.recording": ("Recording",),
     "harness.run": ("Result",),
     "harness.scripted": ("App", "Crashed", "NoEffect", "NotInTime", "eventually", "start"),
+    "nemesis.raft.cluster": ("RaftCluster",),
+    "nemesis.raft.scenario": ("raft_scenario",),
     "reports.stored.record": ("RecordError",),
     "system.interface": ("Compacted", "Fail", "Fault", "Node", "Start", "System"),
     "system.sql.client": ("SqlClient",),

@@ -46,7 +46,15 @@ def schedule_of(plan: Plan) -> Schedule:
         return plan.steps
     workers = sites.WORKERS if _has_worker_faults(plan) else ()
     nodes = sites.control_plane(plan.nodes)
-    steps = draw(plan.nemeses, plan.seed, nodes, workers, plan.length_s, capabilities=SimCluster.capabilities)
+    steps = draw(
+        plan.fault_words,
+        plan.seed,
+        nodes,
+        workers,
+        plan.length_s,
+        capabilities=SimCluster.capabilities,
+        known=plan.faults(),
+    )
     return tuple(map(worker_faults.adapted, steps))
 
 

@@ -26,6 +26,7 @@ from crosswind.clusters.errors import ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.recorder import Recorder
+from crosswind.harness.clients.scenario_clients import ScenarioClients
 from crosswind.harness.clock import Clock, now_s
 from crosswind.harness.injection.back_to_back import BackToBack
 from crosswind.harness.injection.background import Background
@@ -414,6 +415,7 @@ class Trial:
 
     async def _run_phases(self, cluster: Cluster, load: Load, phases: Phases) -> None:
         """Take a started cluster through the load and the faults, the healing and the final reads."""
+        in_force(cluster).clients = ScenarioClients(load)
         injector = self._create_injector(cluster, phases)
         self.harm = injector
         self._progress.harm = injector

@@ -7,6 +7,7 @@ A nemesis is one kind of fault. nemesis.py has the interfaces, base.py the defau
     network/   partitions, delays, packet faults, and faults of single connections
     operator/  an operator's work: restarts, upgrades, changes of the members, and replaced disks
     process/   kills, pauses, slow processes and wrong clocks
+    raft/      scenarios, which lead a Raft into its hard cases by holding single messages
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ from crosswind.nemesis.process.slow_node import SlowNode
 from crosswind.nemesis.process.stop import Stop
 from crosswind.nemesis.process.trigger import Trigger
 from crosswind.nemesis.process.workers import Workers
+from crosswind.nemesis.raft.fault import ALL_SCENARIOS, EACH_SCENARIO
 from crosswind.nemesis.swarm import Swarm
 
 _ALL: tuple[Nemesis, ...] = (
@@ -70,6 +72,8 @@ _ALL: tuple[Nemesis, ...] = (
     Clock(),
     SlowNode(),
     Swarm(),
+    ALL_SCENARIOS,
+    *EACH_SCENARIO,
 )
 
 NEMESES: dict[str, Nemesis] = {nemesis.name: nemesis for nemesis in _ALL}

@@ -31,6 +31,8 @@ class Does:
     deposes:    if the fault hits the leader, it lasts long enough for another node to become leader
     begins_with_leader: the fault's `plan` method respects Setting.fail_over
     at_points:  the fault happens at a disk call during `inject`, and is over when `inject` returns
+    is_scenario: the fault takes the nodes through several steps during `inject`. A correct system may make one of them
+        impossible, so a run needs proof of only one fault of each kind
     also_alone: the fault may run on a user's system that has a single node, even if `min_nodes` is higher
     opt_in:     few systems promise to survive the fault, so a hunt uses it only with --include
     mixes:      the fault is only a mix of other faults. A hunt does not choose it, since a hunt mixes faults itself
@@ -46,6 +48,7 @@ class Does:
     deposes: bool = False
     begins_with_leader: bool = False
     at_points: bool = False
+    is_scenario: bool = False
     also_alone: bool = False
     opt_in: bool = False
     mixes: bool = False

@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 
 from crosswind._records import SilentSpan
 from crosswind.nemesis.nemesis import Link
+from crosswind.nemesis.raft.ports import ScenarioClients
 
 Silence = Literal["paused", "down"]
 
@@ -34,6 +35,8 @@ class InForce:
     now_ns: Callable[[], int] = field(default=lambda: 0, kw_only=True)
     # Counts the operations that have succeeded. The injector of a run sets it; a scripted test has no load.
     succeeded: Callable[[], int] | None = field(default=None, kw_only=True)
+    # The run's clients, for scenarios. The run sets them.
+    clients: ScenarioClients | None = field(default=None, kw_only=True)
     _open_spans: dict[int, SilentSpan] = field(default_factory=dict, kw_only=True)
     _silences: list[tuple[str, Silence]] = field(default_factory=list)
     _cuts: list[Link] = field(default_factory=list)

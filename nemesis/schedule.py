@@ -41,7 +41,7 @@ _FIELDS = ("number", "at_s", "nemesis", "action", "target", "options")
 _OPTIONAL_FIELDS = ("when", "aim")
 _FOLLOWS = "follows"
 # Options that are times which must fit how long the system takes to fail over.
-_PACED_OPTIONS = ("after_ms", "for_ms", "while_ms", "before_ms", "late_ms", "down_ms")
+_PACED_OPTIONS = ("after_ms", "for_ms", "while_ms", "before_ms", "late_ms", "down_ms", "timeout_ms")
 
 
 class ScheduleError(ValueError):
@@ -106,7 +106,7 @@ def paced(schedule: Sequence[Step], pace: float) -> Schedule:
         for name, value in step.options.items():
             if name in _PACED_OPTIONS:
                 # The stretched time must stay within the option's range, if it has one.
-                max_value = getattr(choices[name], "high", value)
+                max_value = getattr(choices.get(name), "high", math.inf)
                 options[name] = min(int(value * pace), max_value)
         return replace(step, at_s=round(step.at_s * pace, 3), options=options)
 

@@ -44,7 +44,10 @@ def _is_system(thing: Any) -> bool:
 
 SYSTEM = Kind("system", f"a class `Client` and {' or '.join(f'`{way}`' for way in WAYS)}", _is_system)
 WORKLOAD = Kind("workload", "a method `draw`", lambda thing: hasattr(thing, "draw"))
-FAULT = Kind("nemesis", "a method `inject`", lambda thing: hasattr(thing, "inject"))
+# `crosswind.raft_scenario` gives a function the attribute of its own name.
+FAULT = Kind(
+    "nemesis", "a method `inject`", lambda thing: hasattr(thing, "inject") or hasattr(thing, "raft_scenario")
+)
 CHECK = Kind(
     "check",
     "a method `check`, and no such function",

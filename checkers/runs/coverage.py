@@ -35,6 +35,7 @@ from crosswind.checkers.runs.maintained import (
 )
 from crosswind.checkers.runs.pairs import proven_pairs, unproven_pairs
 from crosswind.checkers.runs.refuted import refuted, unconfirmed
+from crosswind.checkers.runs.scenarios import unplayed_scenarios
 from crosswind.checkers.runs.under_faults import exposed
 from crosswind.checkers.runs.upgrades import failing_while_mixed, unfinished_upgrades, unproven_upgrades
 from crosswind.checkers.shared import workloads_of
@@ -110,6 +111,7 @@ def coverage(history: History) -> Verdict:
             " loses no written data; use power-off for that loss, or set the option to false"
         )
 
+    warnings += unplayed_scenarios(history, faults)
     warnings += untested_actions(faults)
     if has_background_actions:
         warnings += untested_in_background(history)
@@ -277,7 +279,10 @@ def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
     proven_kinds = {fault.word for fault in faults if fault.took_effect}
     proven_kinds -= set(history.facts.get("own_faults", ()))
     may_be_quiet = "system" in history.facts and history.facts.get("cluster") != "running"
+    played_kinds = {fault.word for fault in faults if fault.took_effect}
     for fault in faults:
+        if fault.does.is_scenario and fault.word in played_kinds:
+            continue  # `unplayed_scenarios` names it.
         one_is_enough = may_be_quiet or not fault.does.harms
         if fault.took_effect or (one_is_enough and fault.word in proven_kinds):
             continue

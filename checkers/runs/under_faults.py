@@ -63,12 +63,13 @@ def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, A
 def exposed(fault: FaultWindow) -> tuple[int, float]:
     """Return the period (start, end) in which a fault affects operations.
 
-    For a fault that crashes a node at a crash point, the crash happens while the fault is being injected. Its period
-    therefore runs from the start of the injection to the end of the heal.
+    A crash at a crash point, and a scenario, happen while the fault is being injected. Their period therefore runs from
+    the start of the injection to the end of the heal.
     """
-    since_ns, until_ns = (
-        (fault.inject_ns, fault.healed_ns) if fault.does.at_points else (fault.injected_ns, fault.heal_ns)
-    )
+    if fault.does.at_points or fault.does.is_scenario:
+        since_ns, until_ns = fault.inject_ns, fault.healed_ns
+    else:
+        since_ns, until_ns = fault.injected_ns, fault.heal_ns
     return since_ns, float("inf") if until_ns is None else until_ns
 
 

@@ -1,16 +1,18 @@
 """A copy of the traffic between nodes, on its way from the process that sees it to the harness (clusters/wire/).
 
 Capturing only appends to a buffer, so that it does not delay the traffic. The harness takes the buffer regularly.
+During a scenario, it also gives `Orders`. Bytes then pass only once the harness has read them, and does not object.
 """
 
 from __future__ import annotations
 
 import base64
 import json
+import math
 import struct
 import time
 from collections.abc import Callable, Iterator
-from typing import TypedDict
+from typing import Protocol, TypedDict
 
 # The kinds of events, with their payloads.
 OPENED = 0  # JSON: [caller, server, the server's port, whether PASSED will be reported]
@@ -34,6 +36,27 @@ class Batch(TypedDict):
     has_more: bool
 
 
+class Orders(TypedDict):
+    """What happens to the bytes that the harness has taken so far.
+
+    limits:      (connection, whether it is about the server's bytes, how many of them may pass). All others may pass
+    resets:      the connections to reset
+    disconnects: the connections to reset for their callers only
+    """
+
+    limits: list[tuple[int, bool, int]]
+    resets: list[int]
+    disconnects: list[int]
+
+
+class Carrier(Protocol):
+    """A proxied connection, which passes on no more than `Captured.max_bytes`."""
+
+    def pass_more(self) -> None: ...
+    def reset(self) -> None: ...
+    def disconnect_caller(self) -> None: ...
+
+
 class Capture:
     """The events of all connections, in the order in which they happened."""
 
@@ -42,13 +65,42 @@ class Capture:
         self._batches = [bytearray()]
         self._connection_count = 0
         self._has_overflowed = False
+        self._is_intercepting = False
+        self._open_connections: dict[int, Captured] = {}
 
     def open(self, caller: str, server: str, port: int, *, reports_passing: bool = True) -> Captured:
         """Begin to capture a connection. `caller` is "" if it is not known."""
         self._connection_count += 1
         ends = json.dumps([caller, server, port, reports_passing])
         self.add(OPENED, self._connection_count, False, ends.encode())
-        return Captured(self, self._connection_count)
+        captured = Captured(self, self._connection_count)
+        if self._is_intercepting:
+            captured.max_bytes = [0, 0]
+        self._open_connections[self._connection_count] = captured
+        return captured
+
+    def close(self, connection: int) -> None:
+        self._open_connections.pop(connection, None)
+        self.add(CLOSED, connection, False, b"")
+
+    def obey(self, orders: Orders | None) -> None:
+        """Decide how many bytes of each connection may pass. Without orders, all pass."""
+        was_intercepting = self._is_intercepting
+        self._is_intercepting = orders is not None
+        if orders is None:
+            if was_intercepting:
+                for captured in list(self._open_connections.values()):
+                    captured.allow([math.inf, math.inf])
+            return
+
+        limits = {(connection, is_reply): limit for connection, is_reply, limit in orders["limits"]}
+        for number, captured in list(self._open_connections.items()):
+            if captured.carrier and number in orders["resets"]:
+                captured.carrier.reset()
+                continue
+            if captured.carrier and number in orders["disconnects"]:
+                captured.carrier.disconnect_caller()
+            captured.allow([limits.get((number, side), captured.taken_bytes[side]) for side in (False, True)])
 
     def note_loss(self, reason: str) -> None:
         self.add(LOST, 0, False, reason.encode())
@@ -71,24 +123,42 @@ class Capture:
             _, _, _, next_ns, _ = _HEADER.unpack_from(self._batches[0])
             return {"events": encoded, "until_ns": next_ns, "has_more": True}
         self._batches.append(bytearray())
+        for captured in self._open_connections.values():
+            captured.taken_bytes = list(captured.seen_bytes)
         return {"events": encoded, "until_ns": self._now_ns(), "has_more": False}
 
 
 class Captured:
-    """One connection of a capture."""
+    """One connection of a capture. Each count is a pair: of the caller's bytes, and of the server's.
+
+    seen_bytes:  how many were captured
+    taken_bytes: how many of these the harness has taken
+    max_bytes:   how many may pass
+    """
 
     def __init__(self, capture: Capture, number: int) -> None:
         self._capture = capture
         self._number = number
+        self.carrier: Carrier | None = None
+        self.seen_bytes = [0, 0]
+        self.taken_bytes = [0, 0]
+        self.max_bytes: list[float] = [math.inf, math.inf]
+
+    def allow(self, max_bytes: list[float]) -> None:
+        if max_bytes != self.max_bytes:
+            self.max_bytes = max_bytes
+            if self.carrier:
+                self.carrier.pass_more()
 
     def see(self, is_reply: bool, data: bytes) -> None:
+        self.seen_bytes[is_reply] += len(data)
         self._capture.add(SEEN, self._number, is_reply, data)
 
     def note_passed(self, is_reply: bool, total_bytes: int) -> None:
         self._capture.add(PASSED, self._number, is_reply, b"%d" % total_bytes)
 
     def close(self) -> None:
-        self._capture.add(CLOSED, self._number, False, b"")
+        self._capture.close(self._number)
 
 
 def events(batch: Batch) -> Iterator[tuple[int, int, bool, int, bytes]]:

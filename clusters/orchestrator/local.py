@@ -67,7 +67,13 @@ class LocalCluster(Observed, Supervised):
     name = "local"
     node_counts = (1, 3, 5)
     # These are the capabilities of a cluster that has an object store.
-    capabilities = Supervised.capabilities | {"cut-messages", "elections", "hold-sync", object_store.NAME}
+    capabilities = Supervised.capabilities | {
+        "cut-messages",
+        "elections",
+        "hold-sync",
+        "raft",
+        object_store.NAME,
+    }
     roles = sites.ROLES
     zones = sites.ZONES
 
@@ -118,6 +124,8 @@ class LocalCluster(Observed, Supervised):
             # The links cannot recognise messages in encrypted traffic.
             self.capabilities -= {"cut-messages", "hold"}
         self.raft_recorder = self._new_raft_recorder() if records_raft and self._tls is None else None
+        if self.raft_recorder is None:
+            self.capabilities -= {"raft"}
 
         # These are set at the start: the observer, the number of the cluster's address block, and its addresses.
         self._observer: Observer | None = None

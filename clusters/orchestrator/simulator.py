@@ -31,6 +31,7 @@ from crosswind.clusters.orchestrator.simulation.harms import POLL_S, Harms
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.simulation.network import Network, Pair
 from crosswind.clusters.orchestrator.simulation.node import BOOT_NS, JOB_LEASE_S, SimNode, ledger_term, terms
+from crosswind.clusters.orchestrator.simulation.raft_links import SimRaftLinks
 from crosswind.clusters.orchestrator.simulation.shell import ShellNode
 from crosswind.clusters.orchestrator.simulation.store import SimBucket
 from crosswind.clusters.orchestrator.simulation.stub import SimConversation, SimRegistry, SimStub
@@ -95,7 +96,7 @@ class SimCluster(Harms):
     node_counts = (1, 3, 5)
     capabilities = frozenset(
         {"cut", "cut-messages", "pause", "kill", "delay", "lose", "duplicate", "reorder", "corrupt", "rate"}
-        | {"hold", "trigger", "disk", "disk-log", "clock", "elections"}
+        | {"hold", "trigger", "disk", "disk-log", "clock", "elections", "raft"}
     )
     services: tuple[str, ...] = ()
     roles = sites.ROLES
@@ -135,6 +136,7 @@ class SimCluster(Harms):
         self.steps: list[tuple[int, int, int, int]] | None = [] if keeps_events else None
 
         self.network = Network(self.loop, seed, knobs, cross_cloud_ms, distances)
+        self.raft_links = SimRaftLinks(self.nodes, self.now_ns, self._end_period)
         self._nodes: dict[str, SimNode] = {}
         # The observer must exist before the nodes, because each node passes it to its checks.
         self.watching = watch(self.nodes, self._term_at, self._terms) if watch is not None else None
@@ -307,6 +309,8 @@ class SimCluster(Harms):
 
     def _largest_healthy_group(self) -> int:
         """Return the size of the largest group of nodes that run and are all well connected."""
+        if self.raft_links.is_intercepting:
+            return 0
         nodes = self._nodes.items()
         running = [name for name, node in nodes if node.listens and not node.paused and node.disk.slow <= 1]
         for size in range(len(running), 0, -1):
@@ -514,6 +518,7 @@ class SimCluster(Harms):
         lost_bytes = 0
         if name in self._nodes:
             self._stopped_on_purpose.add(name)
+            self.raft_links.note_crash(name)
             lost_bytes = self._nodes[name].crash(lose_unsynced=lose_unsynced)
         else:
             self._stop_worker(name)

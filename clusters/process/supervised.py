@@ -31,6 +31,7 @@ class Supervised(HasDisks):
     exits: list[NodeExit]
     _data_dir: Path
     _supervision: Supervision | None = None
+    _raft_links: RaftRecorder | None = None
     _has_started = False
     _failure: asyncio.Future[ClusterError]
 
@@ -61,6 +62,13 @@ class Supervised(HasDisks):
         """Begin to record Raft's messages. The links must be open, and no node may have started."""
         await self._ask("capture", nodes=recorder.nodes)
         recorder.start(partial(self._ask, "take_capture", timeout_s=60.0))
+        self._raft_links = recorder
+
+    @property
+    def raft_links(self) -> RaftRecorder:
+        if self._raft_links is None:
+            raise ClusterError("a scenario needs a cluster that records Raft's messages")
+        return self._raft_links
 
     def _note_exit(self, facts: Facts) -> None:
         """Record an unexpected exit of a node, or fail the cluster if this host caused the exit."""

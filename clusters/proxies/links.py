@@ -171,6 +171,7 @@ class Flow:
     on_data:     called with the bytes that are read. It must call `take` with the bytes to send to the receiver
     on_fin:      called when the sender's FIN is read, before the link's delay
     on_passed:   called with the number of all bytes that the receiver has got, unless earlier ones are held back
+    max_bytes:   returns how many bytes the receiver may have got in all. Call `pass_more` when that has changed
     counted:     whether the traffic counts as evidence of a fault's effect. False for Crosswind's own measurements
     client:      whether the sender is the side that opened the connection
     """
@@ -188,6 +189,7 @@ class Flow:
         self.on_data: Callable[[bytes], None] = self.take
         self.on_fin: Callable[[], None] = lambda: None
         self.on_passed: Callable[[int], None] | None = None
+        self.max_bytes: Callable[[], float] | None = None
         self._passed_bytes = 0
         self.link = link
         # The kind of cut that is holding this flow back, if any.
@@ -262,6 +264,9 @@ class Flow:
     def resume(self) -> None:
         self._paused = False
         self._start_reading()
+
+    def pass_more(self) -> None:
+        self._pump()
 
     # Cuts.
 
@@ -439,6 +444,8 @@ class Flow:
                 self._queue.popleft()
                 self._on_end(payload)
                 return
+            if self.max_bytes and self._passed_bytes + len(payload) > self.max_bytes():
+                break
             if not self._write(due_s, payload, messages):
                 return
         # `take` stops reading when the queue is full. Read again once it has fallen to half of that limit.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import socket
 import struct
 from collections.abc import Callable
@@ -64,9 +65,12 @@ class Connection:
         on_refused:    called if the destination refuses that address
         counted:       whether the traffic counts as evidence of a fault's effect
         new_socket:    creates the outgoing socket; needed if the destination is in another network namespace
-        captured:      gets a copy of the traffic
+        captured:      gets a copy of the traffic, and may hold it back
         """
         self._captured = captured
+        if captured:
+            captured.carrier = self
+        self._is_caller_disconnected = False
         self._new_socket = new_socket
         self.counted = counted
         self._source_host = source_host
@@ -127,6 +131,7 @@ class Connection:
         flow.on_data = partial(self._sift, side, flow)
         if self._captured:
             flow.on_passed = partial(self._captured.note_passed, side == "reply")
+            flow.max_bytes = partial(self._max_bytes, side == "reply")
         if side == "request":
             flow.on_fin = lambda: self.tap.note_fin() if self.tap else None
         return flow
@@ -185,6 +190,34 @@ class Connection:
         if flow and not self._closed:
             flow.resume()
             self._pass_on(flow, data, fate)
+
+    # Scenarios (capture.Carrier).
+
+    def _max_bytes(self, is_reply: bool) -> float:
+        assert self._captured
+        if is_reply and self._is_caller_disconnected:
+            return 0
+        return self._captured.max_bytes[is_reply]
+
+    def pass_more(self) -> None:
+        for flow in (self._forward, self._backward):
+            if flow and not self._closed:
+                flow.pass_more()
+        is_interception_over = self._max_bytes(False) == math.inf
+        if self._is_caller_disconnected and is_interception_over:
+            self._loop.call_later(PARTING_S, self.reset)
+
+    def disconnect_caller(self) -> None:
+        """Reset the connection for the caller only, as a firewall between the two hosts may do.
+
+        The caller's earlier bytes are still on their way. The server learns of the end only after the scenario.
+        """
+        if self._is_caller_disconnected:
+            return
+        self._is_caller_disconnected = True
+        self._forward.fall_silent()
+        _linger_zero(self._client)
+        self._client.close()
 
     # Opening.
 
@@ -368,8 +401,7 @@ class Connection:
         """Reset the connection for both sides."""
         for end in (self._client, self._server):
             if end is not None and end.fileno() >= 0:
-                # Closing with a linger of zero sends RST.
-                end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                _linger_zero(end)
         self._close()
 
     def close(self) -> None:
@@ -440,6 +472,11 @@ def prepare(end: socket.socket) -> None:
     # Small, so that a slow or cut link soon blocks its sender.
     end.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, SOCKET_BUFFER_BYTES)
     end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
+
+
+def _linger_zero(end: socket.socket) -> None:
+    """Make a later `close` send RST."""
+    end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 def messages_only(cut: CutKind | None) -> CutKind | None:

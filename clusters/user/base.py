@@ -77,6 +77,8 @@ class Described(ABC):
     isolates_data = False
     # Whether the cluster can see the traffic between its nodes, which a class with `raft` needs.
     reads_traffic = False
+    # Whether it can also hold that traffic back, which scenarios need.
+    holds_traffic = False
     _data_dir: Path
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str]) -> None:
@@ -131,6 +133,8 @@ class Described(ABC):
         capabilities = {"user-code"}
         if description.has_leaders:
             capabilities.add("elections")
+        if description.raft is not None and cls.reads_traffic and cls.holds_traffic:
+            capabilities.add("raft")
         if description.has_actions:
             capabilities.add("maintenance")
         return cls.capabilities | capabilities

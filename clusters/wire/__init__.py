@@ -5,5 +5,6 @@ decoders/           turn bytes into calls with named fields. They know nothing o
 mapping.py          finds the paper's fields among these, by the names in vocabulary.py
 conversation.py     pairs the requests and replies of one connection
 transcript.py       writes the lines of crosswind/_raft_messages.py, and knows who leads
+interception.py     keeps messages in the proxies while a scenario runs
 recorder.py         drives all this beside a running cluster, with the settings of declaration.py
 """

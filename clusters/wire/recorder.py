@@ -13,30 +13,37 @@ from typing import Any
 from crosswind._raft_messages import MESSAGES_FILE, Line, encode_line
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.wire.declaration import Declaration
+from crosswind.clusters.wire.interception import Interception, Parcel
 from crosswind.clusters.wire.transcript import Transcript
 
 _FILE = Path(MESSAGES_FILE).name
 # A shorter interval costs more requests. A longer one delays the clients for longer while a batch is decoded.
 _INTERVAL_S = 0.05
+# During a scenario, each message waits for the next request. So this interval adds to the delay of the links.
+_INTERCEPTING_INTERVAL_S = 0.003
 # The rules hold a whole recording in memory, so that of a long run ends at this size.
 MAX_STORED_BYTES = 2**28
 
 
 class RaftRecorder:
-    """Takes the captured traffic regularly, and keeps its messages in a file in `folder`."""
+    """Takes the captured traffic regularly, and keeps its messages in a file in `folder`.
+
+    It also implements the protocol RaftLinks of nemesis/raft/ports.py, unless the traffic is only sniffed.
+    """
 
     def __init__(self, declaration: Declaration, folder: Path) -> None:
         self.nodes = list(declaration.ports)
+        self.voters = declaration.voters
         self._lines: list[Line] = []
         self.transcript = Transcript(declaration, self._lines.append)
         self._path = folder / _FILE
         self._is_full = False
-        self._take: Callable[[], Awaitable[Any]] | None = None
+        self._take: Callable[..., Awaitable[Any]] | None = None
         self._following: asyncio.Task[None] | None = None
         self._reading = asyncio.Lock()
 
-    def start(self, take: Callable[[], Awaitable[Any]]) -> None:
-        """Begin to record. `take` returns the next batch of a capture."""
+    def start(self, take: Callable[..., Awaitable[Any]]) -> None:
+        """Begin to record. `take` returns the next batch of a capture. During a scenario, it gets `orders`."""
         self._path.write_bytes(b"")
         self._take = take
         self._following = asyncio.create_task(self._follow())
@@ -50,6 +57,16 @@ class RaftRecorder:
         """Read all traffic up to now."""
         # A batch that was asked for must be read, even if the caller is cancelled.
         await asyncio.shield(self._catch_up())
+
+    async def intercept(self, on_parcel: Callable[[Parcel], None]) -> None:
+        async with self.paused():
+            self.transcript.interception = Interception(on_parcel)
+        # The proxies have let the messages pass that they saw before these first orders.
+        await self.catch_up()
+
+    async def stop_intercepting(self) -> None:
+        self.transcript.interception = None
+        await self.catch_up()
 
     def check(self, *, expects_messages: bool) -> None:
         """Raise ClusterError if the mapping is unclear, or if messages are overdue and traffic was unreadable."""
@@ -87,7 +104,7 @@ class RaftRecorder:
 
     async def _follow(self) -> None:
         while self._take:
-            await asyncio.sleep(_INTERVAL_S)
+            await asyncio.sleep(_INTERCEPTING_INTERVAL_S if self.transcript.interception else _INTERVAL_S)
             await self.catch_up()
 
     async def _catch_up(self) -> None:
@@ -95,7 +112,7 @@ class RaftRecorder:
         async with self._reading:
             while self._take and self.transcript.until_ns < now_ns:
                 try:
-                    self.transcript.feed(await self._take())
+                    self.transcript.feed(await self._next_batch(self._take))
                     self._store()
                 except Exception as error:
                     # Bytes are missing now, so no later ones can be decoded.
@@ -103,6 +120,11 @@ class RaftRecorder:
                     self.transcript.note_gap(self.transcript.until_ns, f"the recording ended early: {error}")
                     if not isinstance(error, ClusterError | OSError):
                         raise
+
+    async def _next_batch(self, take: Callable[..., Awaitable[Any]]) -> Any:
+        if interception := self.transcript.interception:
+            return await take(orders=interception.take_orders())
+        return await take()
 
     def _store(self) -> None:
         if self._lines and not self._is_full and _append(self._path, self._lines) > MAX_STORED_BYTES:

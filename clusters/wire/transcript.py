@@ -7,6 +7,7 @@ from bisect import bisect_right
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from itertools import islice
 
 from crosswind._raft_messages import AppendEntries, End, Gap, Line, Message, Setup
 from crosswind.clusters.machine import capture
@@ -14,6 +15,7 @@ from crosswind.clusters.wire.bodies import Bodies
 from crosswind.clusters.wire.conversation import Conversation, Read
 from crosswind.clusters.wire.declaration import Declaration
 from crosswind.clusters.wire.decoders.call import Call, Decoder, Unreadable
+from crosswind.clusters.wire.interception import Interception
 from crosswind.clusters.wire.mapping import FieldMapping, Unclear
 
 # One gap is enough to make a recording incomplete. More only help to find the cause.
@@ -64,6 +66,7 @@ class Transcript:
     write:   gets each message and each gap
     names:   {what the capture calls a node, such as its address: the node}
     refusal: the first reason why the user must change the declaration
+    interception: during a scenario, it learns of each message as soon as that is seen
     """
 
     def __init__(self, declaration: Declaration, write: Callable[[Line], None]) -> None:
@@ -75,6 +78,7 @@ class Transcript:
         self.refusal: str | None = None
         self.message_count = 0
         self.until_ns = 0
+        self.interception: Interception | None = None
         self._bodies = Bodies(declaration.raft, self.mapping)
         self._connections: dict[int, _Connection] = {}
         self._starts_ns: dict[str, list[int]] = defaultdict(list)
@@ -114,8 +118,7 @@ class Transcript:
             elif kind == capture.PASSED:
                 self._pass_on(connection, is_reply, time_ns, int(payload))
             else:
-                for message in self._waiting(self._connections.pop(number)):
-                    self._write(message)
+                self._close(self._connections.pop(number))
         self.until_ns = batch["until_ns"]
         self.refusal = self.refusal or self._bodies.operation_error
 
@@ -155,13 +158,27 @@ class Transcript:
     def _decode(self, connection: _Connection, is_reply: bool, time_ns: int, data: bytes) -> None:
         if connection.decoder is None:
             return
-        connection.directions[is_reply].seen_bytes += len(data)
+        direction = connection.directions[is_reply]
+        start = direction.seen_bytes
+        earlier_count = len(direction.waiting)
+        direction.seen_bytes += len(data)
         try:
             for call in connection.decoder.feed(is_reply, data):
                 self._read(connection, is_reply, time_ns, call)
         except Unreadable as error:
             connection.decoder = None
             self._note_unreadable(connection, time_ns, error)
+
+        if self.interception and len(direction.waiting) > earlier_count:
+            reads = [read for _, _, read in islice(direction.waiting, earlier_count, None)]
+            messages = [self._message(connection, is_reply, read, time_ns, None) for read in reads]
+            self.interception.add(connection.number, is_reply, start, direction.seen_bytes, messages)
+
+    def _close(self, connection: _Connection) -> None:
+        for message in self._waiting(connection):
+            self._write(message)
+        if self.interception:
+            self.interception.note_closed(connection.number)
 
     def _read(self, connection: _Connection, is_reply: bool, time_ns: int, call: Call) -> None:
         try:
@@ -221,6 +238,8 @@ class Transcript:
         while waiting and waiting[0][0] <= total_bytes:
             _, seen_ns, read = waiting.popleft()
             self._write(self._message(connection, is_reply, read, seen_ns, time_ns))
+        if self.interception:
+            self.interception.note_passed(connection.number, is_reply, total_bytes)
 
     def _waiting(self, connection: _Connection) -> Iterator[Message]:
         for is_reply in (False, True):

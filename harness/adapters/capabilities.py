@@ -24,6 +24,7 @@ from crosswind.nemesis.operator.upgrade import CanUpgrade
 from crosswind.nemesis.operator.wipe import CanWipe
 from crosswind.nemesis.own import CanRunUserCode
 from crosswind.nemesis.process.slow_node import CanThrottle
+from crosswind.nemesis.raft.ports import CanSteerRaft
 
 P = TypeVar("P")
 
@@ -65,6 +66,7 @@ CLAIMS = (
     Claim[nemesis.CanDelay]("delay", *_ALL),
     Claim[nemesis.CanShape]("lose duplicate reorder corrupt rate", DockerCluster, SimCluster, *_WITH_SHAPER),
     Claim[nemesis.CanHold]("hold", LocalCluster, SimCluster, SystemCluster, ComposeCluster),
+    Claim[CanSteerRaft]("raft", LocalCluster, SimCluster, SystemCluster),
     Claim[nemesis.CanTrigger]("trigger", SimCluster),
     Claim[nemesis.CanLosePower]("power", *_WITH_FILES),
     Claim[nemesis.CanHoldSyncs]("hold-sync", LocalCluster, DockerCluster),

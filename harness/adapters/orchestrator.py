@@ -27,13 +27,15 @@ from crosswind.harness.defaults import DEFAULT_NEMESES, DEFAULT_WORKLOADS
 from crosswind.harness.errors import PlanError, known
 from crosswind.harness.injection.injector import DONE_WITHIN_S
 from crosswind.harness.planning.plan import SIMULATOR, Plan
+from crosswind.harness.planning.scenarios import check_voters
 from crosswind.harness.protocols import Client, Clients, Cluster, Slot
 from crosswind.harness.trial import RECOVERY_DEADLINE_S, System, Trial
 from crosswind.harness.watch import Watch
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Facts, Nemesis, Step
+from crosswind.nemesis.raft.scenario import marked
 from crosswind.nemesis.schedule import lacking, offers
-from crosswind.system.loading import is_own
+from crosswind.system.loading import FAULT, is_own, load
 from crosswind.system.orchestrator.client import Service
 from crosswind.system.orchestrator.job_operations import JobOperations
 from crosswind.system.orchestrator.mutants import ALL_MUTANTS, MutantError, resolve
@@ -119,7 +121,9 @@ class Orchestrator(System[Clouds]):
             raise PlanError.about(
                 f"--client-processes={plan.client_processes}", "only a --system with a Client has this option"
             )
-        user_code = [name for name in (plan.workload, *plan.nemeses) if is_own(name)]
+        # A user's scenario needs only Raft's messages, but other code of theirs needs their class.
+        user_code = [plan.workload] if is_own(plan.workload) else []
+        user_code += [name for name in plan.nemeses if is_own(name) and not marked(load(name, FAULT))]
         if user_code:
             raise PlanError(
                 f"{user_code[0]}: your own workloads and faults need your own system; add --system=FILE.py"
@@ -137,7 +141,8 @@ class Orchestrator(System[Clouds]):
                     f"--nemesis={name} --nodes={plan.nodes}",
                     f"{name} needs at least {nemesis.min_nodes} nodes",
                 )
-            _check_cluster(name, plan.cluster)
+            _check_cluster(nemesis, plan.cluster)
+        check_voters(plan.faults().values(), plan.nodes)
         # Only some kinds of cluster have disks to check. For the others, that check does nothing.
         check_disks = getattr(CLUSTERS[plan.cluster], "check_disks", lambda: None)
         plan.check_faults(check_disks)
@@ -379,17 +384,17 @@ def _check_mutant(mutant: str, cluster: str) -> None:
         )
 
 
-def _check_cluster(nemesis: str, cluster: str) -> None:
+def _check_cluster(nemesis: Nemesis, cluster: str) -> None:
     capabilities = CLUSTERS[cluster].capabilities
-    if missing := lacking(NEMESES[nemesis], capabilities):
-        suitable_clusters = [name for name in CLUSTERS if nemesis in supported(name)]
+    if missing := lacking(nemesis, capabilities):
+        suitable_clusters = [name for name in CLUSTERS if not lacking(nemesis, CLUSTERS[name].capabilities)]
         remedy = (
             f"clusters that support it: {', '.join(suitable_clusters)}"
             if suitable_clusters
             else "it works only with --system=…"
         )
         raise PlanError.about(
-            f"--nemesis={nemesis} --cluster={cluster}",
-            f"{nemesis} needs a cluster that {offers(missing)};"
+            f"--nemesis={nemesis.name} --cluster={cluster}",
+            f"{nemesis.name} needs a cluster that {offers(missing)};"
             f" {cluster} {offers(sorted(capabilities))}; {remedy}",
         )

@@ -52,11 +52,13 @@ from crosswind.harness.planning.network import (
     wanted,
 )
 from crosswind.harness.planning.plan import Plan
+from crosswind.harness.planning.scenarios import check_voters
 from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.protocols import Client, Clients, Slot
 from crosswind.harness.trial import System
 from crosswind.harness.watch import Watch
 from crosswind.nemesis import NEMESES, does_of
+from crosswind.nemesis.does import declared
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import AT_CLIENTS, Nemesis, Step
 from crosswind.nemesis.operator.maintenance import Maintenance, in_background
@@ -145,6 +147,7 @@ class UserSystem(System[Described]):
             )
         self.has_replicas = bool(has_replicas)
         self.declares_raft = self.description.raft is not None
+        self.not_promised = self.options.not_promised
 
         self.has_sql = self.description.has_sql
         if self.has_sql and (mistake := mistake_in(self.description.Client)):
@@ -295,6 +298,7 @@ class UserSystem(System[Described]):
                 f" Client.max_value_bytes is {self.max_value_bytes}; raise it if the client's read,"
                 " write and cas accept strings of this size"
             )
+        self._check_scenarios(plan)
         self._check_faults_supported(plan)
         self._check_aims(plan)
         if plan.client_processes and is_program(self.description.Client):
@@ -319,6 +323,24 @@ class UserSystem(System[Described]):
         # Only some backends have disks to check. For the others, that check does nothing.
         check_disks = getattr(backend, "check_disks", lambda: None)
         plan.check_faults(check_disks)
+
+    def _check_scenarios(self, plan: Plan) -> None:
+        """Raise PlanError if the plan has a scenario, and the messages of three voters cannot be held."""
+        scenarios = [fault for fault in plan.faults().values() if declared(fault).is_scenario]
+        if not scenarios:
+            return
+        option = f"--nemesis={scenarios[0].name} --system={self.word}"
+        raft = self.backend.raft_of(self.description, self.layout(plan.nodes))
+        if raft is None:
+            raise PlanError.about(
+                option, "a scenario needs Raft's messages; add `raft = crosswind.Raft()` to the class"
+            )
+        if "raft" not in backend_of(self.description, plan.network).offers(self.description):
+            raise PlanError.about(
+                option,
+                "a scenario holds messages back, which works only between local processes; give the class `start`",
+            )
+        check_voters(scenarios, len(raft.voters))
 
     def _check_faults_supported(self, plan: Plan) -> None:
         """Raise PlanError for a built-in fault that the system does not support on the plan's network."""

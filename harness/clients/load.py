@@ -42,6 +42,7 @@ RECONNECT_S = 0.02
 # Further clients would mostly conflict with each other.
 RUSHING = 4
 RUSH_POLL_S = 0.05  # How often these clients check whether a rush has begun.
+REST_POLL_S = 0.1  # How often clients check whether a scenario has ended.
 
 
 class Load:
@@ -57,6 +58,7 @@ class Load:
     prefix:  the prefix of this workload's operation names in the history
     besides: async functions that run alongside the clients. Each gets an event, and stops when that event is set
     last_write: the value of the last acknowledged write, or None
+    rests:   whether the clients begin no operations, because a scenario has taken over
     commits: what the final reads must show, if the consistency model does not demand it
     """
 
@@ -75,6 +77,8 @@ class Load:
         self.facts: RunFacts = first.facts if first else {}
         self.besides: list[Callable[[asyncio.Event], Work]] = []
         self.recovered = False
+        self.rests = False
+        self._resting_slots: set[int] = set()
         self.last_write: Value = None
         self.commits: Commits | None = None
         self.meter: RateMeter | None = None
@@ -116,6 +120,11 @@ class Load:
     def is_calm(self) -> bool:
         """Tell whether no fault is active."""
         return not self._recorder.faults
+
+    @property
+    def is_busy(self) -> bool:
+        """Tell whether a client may still have an operation under way, although the load `rests`."""
+        return len(self._resting_slots) < len(self._slots)
 
     def had_fault_within(self, seconds: float) -> bool:
         return self._recorder.had_fault_within(seconds)
@@ -329,6 +338,8 @@ class Load:
                         due_s = await self._until_due_or_rush(due_s, stop)
                     elif due_s > now_s() and not stop.is_set():
                         await self._pause(due_s - now_s())
+                    if self.rests:
+                        await self._rest(slot, stop)
                     if stop.is_set():
                         await self._run_closing_operation(client, slot, process)
                         return
@@ -362,6 +373,12 @@ class Load:
                             break
             finally:
                 await client.close()
+
+    async def _rest(self, slot: Slot, stop: asyncio.Event) -> None:
+        self._resting_slots.add(slot.number)
+        while self.rests and not stop.is_set():
+            await self._pause(REST_POLL_S)
+        self._resting_slots.remove(slot.number)
 
     async def _until_due_or_rush(self, due_s: float, stop: asyncio.Event) -> float:
         """Wait until an operation is due, which a rush brings forward. Return when it was due."""

@@ -33,11 +33,14 @@ from crosswind.harness.defaults import (
 )
 from crosswind.harness.errors import PlanError, known
 from crosswind.harness.planning import shapes
+from crosswind.harness.planning.scenarios import playable_scenarios
 from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.nemesis import AIMABLE, NEMESES
 from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
 from crosswind.nemesis.own import OwnFault
 from crosswind.nemesis.pairs import OTHERS, Pair, is_aimed, kinds_in, ways, why_not
+from crosswind.nemesis.raft.fault import ALL_SCENARIOS, Scenarios
+from crosswind.nemesis.raft.scenario import marked
 from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import CHECK, FAULT, LoadError, Reference, instance, is_own, load, name_of
@@ -429,7 +432,12 @@ class Plan:
     def faults(self) -> dict[str, Nemesis]:
         """Return {name: nemesis} for one run."""
         built_in = [Aimed.parse(fault).name for fault in self.nemeses if not is_own(fault)]
-        return {name: self.subject.nemesis(name) for name in built_in} | self._user_faults()
+        return {name: self._built_in_fault(name) for name in built_in} | self._user_faults()
+
+    def _built_in_fault(self, name: str) -> Nemesis:
+        if name == ALL_SCENARIOS.name:
+            return playable_scenarios(self.subject.not_promised, is_simulated=self.cluster == SIMULATOR)
+        return self.subject.nemesis(name)
 
     def _user_faults(self) -> dict[str, Nemesis]:
         loaded = [_load_user_fault(reference) for reference in self.nemeses if is_own(reference)]
@@ -649,6 +657,7 @@ class Planner(Protocol):
     has_networks: whether the system's nodes can run on hosts or behind proxies
     has_sql:      whether the system uses the SQL client
     declares_raft: whether the system's class has its Raft messages checked
+    not_promised: the faults that the system does not promise to survive
     """
 
     least_time_s: float
@@ -656,6 +665,7 @@ class Planner(Protocol):
     has_sql: bool = False
     has_replicas: bool = True
     declares_raft: bool = False
+    not_promised: Sequence[str] = ()
     max_value_bytes: int = 0
 
     @property
@@ -722,7 +732,7 @@ def subject(word: str) -> Planner:
 
 
 class _UserFault(NamedTuple):
-    nemesis: OwnFault
+    nemesis: Nemesis
     name_with_aim: str  # As schedules write it, such as "flush" or "flush:api".
 
 
@@ -730,7 +740,11 @@ def _load_user_fault(reference: str) -> _UserFault:
     """Load a user-defined fault. Raises PlanError."""
     try:
         user_object = instance(load(reference, FAULT))
-        fault = OwnFault(str(getattr(user_object, "name", name_of(reference))), user_object)
+        fault: Nemesis
+        if scenario := marked(user_object):
+            fault = Scenarios(scenario.name, [scenario])
+        else:
+            fault = OwnFault(str(getattr(user_object, "name", name_of(reference))), user_object)
     except (LoadError, TypeError) as error:
         raise PlanError(str(error)) from None
 

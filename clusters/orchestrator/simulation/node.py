@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 import grpc
@@ -503,8 +503,24 @@ class SimNode:
             size_bytes += len(message.snapshot.data)
         if self.checks is not None:
             self.checks.sends(to, message)
-        world.network.send(self.name, to, size_bytes, kind, world.peer(to).receive, self.name, message)
+        if world.raft_links.is_intercepting:
+            world.raft_links.add(
+                self.name, to, message, partial(self._send_released, to, size_bytes, message)
+            )
+        else:
+            world.network.send(self.name, to, size_bytes, kind, world.peer(to).receive, self.name, message)
         world.sends(self, to, kind, message)
+
+    def _send_released(
+        self, to: str, size_bytes: int, message: Message, on_arrival: Callable[[], None]
+    ) -> None:
+        """Send a message that a scenario has held."""
+
+        def arrive(sender: str, message: Message) -> None:
+            on_arrival()
+            self.world.peer(to).receive(sender, message)
+
+        self.world.network.send(self.name, to, size_bytes, KINDS[type(message)], arrive, self.name, message)
 
     def write(self, event: str, **fields: Any) -> None:
         """Write a line to the node's event log. A change of role also updates `led_since_ns`."""

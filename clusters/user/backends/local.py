@@ -50,6 +50,7 @@ class SystemCluster(Members, Versions, HasPoints):
     name = "local"
     delay_s = DELAY_S
     reads_traffic = True
+    holds_traffic = True
     capabilities = Members.capabilities | {"split", "reset", "lose-reply", "close", "delay-request", "points"}
 
     def __init__(

@@ -1,0 +1,28 @@
+"""Names the scenarios (nemesis/raft/) whose situation a run did not reach, so that a pass says nothing about them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from crosswind.checkers.history import FaultWindow, History
+
+
+def unplayed_scenarios(history: History, faults: Sequence[FaultWindow]) -> Iterator[str]:
+    """Yield a warning for each reason why a nemesis with several scenarios did not play some of them to their end."""
+    # {scenario: why it was left out, or ""}
+    planned = history.facts.get("scenarios", {})
+    attempts = [fault for fault in faults if fault.does.is_scenario]
+    played = {fault.target for fault in attempts if fault.took_effect}
+    misses = {fault.target: fault.summary for fault in attempts if not fault.took_effect}
+
+    names_by_reason = defaultdict(list)
+    for name, why_left_out in planned.items():
+        if name in played:
+            continue
+        if name in misses:
+            yield f"the scenario {name} does not count: it {misses[name]}"
+        else:
+            names_by_reason[why_left_out or "the run had no turn for them"].append(name)
+    for reason, names in names_by_reason.items():
+        yield f"scenarios that were not played, since {reason}: {', '.join(names)}"

@@ -1,0 +1,46 @@
+"""Fits Raft's scenarios (nemesis/raft/) to a system and to this machine."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from functools import cache
+
+from crosswind.clusters.disks.disk import check as check_disks
+from crosswind.clusters.errors import ClusterError
+from crosswind.harness.errors import PlanError
+from crosswind.nemesis.does import declared
+from crosswind.nemesis.nemesis import Nemesis
+from crosswind.nemesis.raft.fault import ALL_SCENARIOS, VOTERS
+from crosswind.nemesis.raft.scenario import Crash
+
+
+def playable_scenarios(not_promised: Collection[str], *, is_simulated: bool) -> Nemesis:
+    """Return the nemesis `raft`, without the scenarios whose crashes the system or the machine does not allow."""
+    obstacles: dict[Crash, str] = {}
+    if "kill" in not_promised:
+        obstacles["kill"] = "the system's class has kill in not_promised"
+        obstacles["power-off"] = obstacles["kill"]
+    elif "power-off" in not_promised:
+        obstacles["power-off"] = "the system's class has power-off in not_promised"
+    elif not is_simulated and (problem := _problem_with_disks()):
+        obstacles["power-off"] = problem
+    return ALL_SCENARIOS.without(obstacles)
+
+
+def check_voters(faults: Iterable[Nemesis], voter_count: int) -> None:
+    """Raise PlanError if one of the faults is a scenario, and the cluster has the wrong size for it."""
+    for fault in faults:
+        if declared(fault).is_scenario and voter_count != VOTERS:
+            raise PlanError.about(
+                f"--nemesis={fault.name}",
+                f"a scenario needs exactly {VOTERS} voters, and the cluster has {voter_count}; use --nodes={VOTERS}",
+            )
+
+
+@cache
+def _problem_with_disks() -> str | None:
+    try:
+        check_disks()
+    except ClusterError as error:
+        return str(error)
+    return None

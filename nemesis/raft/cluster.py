@@ -1,0 +1,344 @@
+"""The steps from which scenarios are written."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Coroutine, Iterator
+from typing import Any, NamedTuple, TypeVar
+
+from crosswind.nemesis.raft.outages import Outages
+from crosswind.nemesis.raft.ports import RaftLinks, ScenarioClients
+from crosswind.nemesis.raft.scenario import Crash, NotReached
+from crosswind.nemesis.raft.traffic import Fate, Kind, Match, Nodes, Sent, Traffic
+
+T = TypeVar("T")
+Where = Callable[[Sent], object] | None
+
+CANDIDACY: tuple[Kind, ...] = ("pre-vote", "vote")
+BALLOTS: tuple[Kind, ...] = ("pre-vote-reply", "vote-reply")
+REPLICATION: tuple[Kind, ...] = ("append", "append-reply", "snapshot", "snapshot-reply")
+# A "moment" is this share of a step's timeout. It is long enough for a node to react to a message, and about as long as
+# the shortest election timeout.
+MOMENT_SHARE = 0.1
+# New messages end a wait at once. Deliveries and clients' answers are noticed at this interval.
+_POLL_S = 0.01
+
+
+class Elected(NamedTuple):
+    """The outcome of an election."""
+
+    leader: str
+    term: int
+    voter: str
+
+
+class Reached(NamedTuple):
+    """A step that has happened, with the message that proves it."""
+
+    step: str
+    proof: Sent
+
+
+class RaftCluster:
+    """Three Raft nodes, as a scenario steers them.
+
+    At first all messages pass, and all logs are equal. The run's load rests, so the logs grow only by `write`.
+    A method that waits raises NotReached after a timeout, which ends the scenario. Whatever ends it, all messages that
+    still wait are delivered, and all nodes run again.
+
+    leader, followers: the nodes' roles at the beginning. The seed decides the order of the followers
+    term, last_index:  the leader's term and the end of the logs at the beginning
+    attempt:           0, or how often the scenario has already missed a step by chance
+    reached:           the steps that messages have proven so far
+    """
+
+    def __init__(
+        self,
+        links: RaftLinks,
+        clients: ScenarioClients,
+        outages: Outages,
+        *,
+        crash: Crash | None,
+        timeout_s: float,
+        attempt: int,
+    ) -> None:
+        self.nodes = tuple(links.voters)
+        self.leader = ""
+        self.followers: tuple[str, ...] = ()
+        self.term = 0
+        self.last_index = 0
+        self.attempt = attempt
+        self.reached: list[Reached] = []
+        self._links = links
+        self._clients = clients
+        self._outages = outages
+        self._crash = crash
+        self._timeout_s = timeout_s
+        self._moment_s = MOMENT_SHARE * timeout_s
+        self._has_news = asyncio.Event()
+        self._traffic = Traffic(self.nodes, self._has_news.set)
+        self._operations: list[asyncio.Task[bool]] = []
+
+    # Which messages pass. The latest rule that fits a message decides.
+
+    def hold(self, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None) -> None:
+        """Make such messages wait from now on, until `release` or `deliver`."""
+        self._traffic.add_rule(Match(kinds, sender, to, where), Fate.HOLD)
+
+    def cut(self, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None) -> None:
+        """Keep such messages from arriving. Their connection is reset as soon as another message needs it."""
+        self._traffic.add_rule(Match(kinds, sender, to, where), Fate.CUT)
+
+    def release(self, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None) -> None:
+        """Let such messages pass, also those that are held."""
+        self._traffic.add_rule(Match(kinds, sender, to, where), Fate.PASS)
+
+    def isolate(self, node: str) -> None:
+        """Cut all messages from and to a node."""
+        self.cut(sender=node)
+        self.cut(to=node)
+
+    def connect(self, leader: str, follower: str) -> None:
+        """Let a leader replicate its log to a follower."""
+        self.release("append", "snapshot", sender=leader, to=follower)
+        self.release("append-reply", "snapshot-reply", sender=follower, to=leader)
+
+    # Single messages.
+
+    def sent(self, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None) -> list[Sent]:
+        """Return such messages since the beginning, oldest first."""
+        return list(filter(Match(kinds, sender, to, where).fits, self._traffic.sent))
+
+    async def expect(
+        self, step: str, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None
+    ) -> Sent:
+        """Wait for such a message, and return the first one since the beginning that is not lost.
+
+        step: what the message shows, such as "the voter grants its vote"
+        """
+        sent = await self._first(Match(kinds, sender, to, where), self._timeout_s)
+        if sent is None:
+            raise NotReached(step)
+        self.reached.append(Reached(step, sent))
+        return sent
+
+    async def watch_for(
+        self, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None
+    ) -> Sent | None:
+        """Wait a moment for a message that a correct node need not send. Return None if it does not come."""
+        return await self._first(Match(kinds, sender, to, where), self._moment_s)
+
+    async def deliver(self, step: str, sent: Sent) -> None:
+        """Deliver a message, after those before it on its connection. Wait until its receiver has got it."""
+        self._traffic.deliver(sent)
+        await self._until(lambda: sent.parcel.state in ("delivered", "lost"), self._timeout_s)
+        self.require(step, sent.parcel.state == "delivered")
+        self.reached.append(Reached(step, sent))
+
+    async def answer(self, step: str, request: Sent) -> Sent:
+        """Deliver a request, and return the reply. The rules decide whether that reply passes."""
+        earlier_count = len(self._traffic.sent)
+
+        def is_its_reply(reply: Sent) -> bool:
+            if reply.request is not None:
+                return reply.request is request
+            return reply.number >= earlier_count and reply.kind == f"{request.kind}-reply"
+
+        await self.deliver(step, request)
+        # A caller that has given up has also cancelled its call, and no reply ever comes.
+        reply = await self._first(
+            Match((), request.receiver, request.sender, is_its_reply), 3 * self._moment_s
+        )
+        if reply is None:
+            raise NotReached(step)
+        return reply
+
+    def overtake(self, request: Sent) -> None:
+        """Break a held request's connection at its sender only, so that later requests come over another one."""
+        request.parcel.disconnect_caller()
+
+    def require(self, step: str, has_happened: object, *, is_chance: bool = True) -> None:
+        """End the scenario unless a step has happened. If that was by chance, the scenario is tried again."""
+        if not has_happened:
+            raise NotReached(step, is_chance=is_chance)
+
+    @contextlib.contextmanager
+    def if_possible(self) -> Iterator[None]:
+        """Mark steps that only let clients see the damage. The scenario counts even if they are not reached."""
+        with contextlib.suppress(NotReached):
+            yield
+
+    # Elections.
+
+    async def elect(self, *candidates: str, by: str | None = None) -> Elected:
+        """Let one of the candidates win an election. The voter is `by`, or else the other candidate.
+
+        All other messages of elections are cut, also afterwards. So are the new leader's entries, until `connect`.
+        """
+        self.cut("append", "snapshot", sender=candidates)
+        for candidate in candidates:
+            if self._leads(candidate):
+                await self.depose(candidate)
+
+        voters = (by,) if by else candidates
+        last_term = max(append.term for append in self.sent("append"))
+        self.cut(*CANDIDACY, *BALLOTS)
+        self.release(*CANDIDACY, sender=candidates, to=voters)
+        self.release(*BALLOTS, sender=voters, to=candidates)
+        append = await self.expect(
+            f"{' or '.join(candidates)} wins an election",
+            "append",
+            sender=candidates,
+            where=lambda append: append.term > last_term,
+        )
+        self.cut(*CANDIDACY, *BALLOTS)
+        return Elected(append.sender, append.term, next(node for node in voters if node != append.sender))
+
+    async def depose(self, leader: str) -> None:
+        """Make a leader step down, by the lack of replies or by another node's candidacy. No node wins instead."""
+        others = [node for node in self.nodes if node != leader]
+        earlier_count = len(self._traffic.sent)
+        self.cut("append", "snapshot", sender=leader)
+        self.cut(*CANDIDACY, *BALLOTS)
+        self.release("pre-vote", "pre-vote-reply", sender=others, to=others)
+        self.release("vote", to=leader)
+
+        def ends_its_term(request: Sent) -> bool:
+            is_heard = request.receiver == leader and request.kind == "vote"
+            return request.number >= earlier_count and (is_heard or request.sender == leader)
+
+        request = await self.expect(f"{leader} steps down", *CANDIDACY, where=ends_its_term)
+        self.cut(*CANDIDACY, *BALLOTS)
+        if request.receiver == leader:
+            await self._until(lambda: request.parcel.state != "released", self._moment_s)
+
+    # Nodes.
+
+    async def crash(self, node: str) -> None:
+        """End a node in the way that the scenario declares. Messages that it has sent can still arrive."""
+        if self._crash is None:
+            raise TypeError(
+                'this scenario ends a node, so it needs @raft_scenario(crash="kill") or "power-off"'
+            )
+        await self._outages.crash(node, self._crash)
+
+    async def start(self, *nodes: str) -> None:
+        """Start nodes again after `crash`."""
+        await self._outages.start(nodes, self._timeout_s)
+
+    async def pause(self, node: str) -> None:
+        await self._outages.pause(node)
+
+    async def resume(self, node: str) -> None:
+        await self._outages.resume(node)
+
+    async def slow_disk(self, node: str) -> None:
+        """Make a node's syncs slow until it crashes, so that a reply that does not wait for one comes first."""
+        if self._crash != "power-off":
+            raise TypeError('this scenario slows a disk down, so it needs @raft_scenario(crash="power-off")')
+        await self._outages.slow_disk(node)
+
+    async def wait(self, moments: float = 1.0) -> None:
+        """Let time pass, for something that no message shows. A moment is about the shortest election timeout."""
+        await asyncio.sleep(moments * self._moment_s)
+
+    # Clients.
+
+    def write(self, node: str) -> asyncio.Task[bool]:
+        """Send a write to a node. The task's result tells whether the write was acknowledged."""
+        return self._operate(self._clients.write(node))
+
+    def read(self, node: str) -> asyncio.Task[bool]:
+        """Ask a node for what the last acknowledged write has changed. The task's result tells whether it answered."""
+        return self._operate(self._clients.read(node))
+
+    async def commit(self, leader: str) -> None:
+        """Write at a leader, and wait for its acknowledgement."""
+        write = self.write(leader)
+        await asyncio.wait([write], timeout=self._timeout_s)
+        self.require(f"{leader} acknowledges a write", write.done() and write.result())
+
+    async def wait_for_clients(self) -> None:
+        """Wait a moment for the answers that clients still expect."""
+        await asyncio.wait(self._operations, timeout=self._moment_s)
+
+    # The beginning and the end, for fault.py.
+
+    async def begin(self, pick: float) -> None:
+        """Take over the links and the clients, and wait until all logs are equal. pick: orders the followers"""
+        await self._clients.take_over(self.nodes)
+        await self._links.intercept(self._traffic.add)
+        heartbeat = await self.expect("a node leads", "append")
+        self.leader = heartbeat.sender
+        self.term = heartbeat.term
+        followers = [node for node in self.nodes if node != self.leader]
+        self.followers = tuple(followers if pick < 0.5 else reversed(followers))
+
+        await self.commit(self.leader)
+        self.last_index = max(append.last_index or 0 for append in self.sent("append", sender=self.leader))
+        for follower in self.followers:
+            await self.expect(
+                f"{follower} has the leader's log",
+                "append-reply",
+                sender=follower,
+                where=lambda reply: reply.reaches(self.last_index),
+            )
+        self.reached.clear()
+
+    async def end(self) -> None:
+        """Release all messages, nodes and clients. This is idempotent."""
+        operations = self._operations
+        self._operations = []
+        try:
+            await self._links.stop_intercepting()
+            await self._outages.restore()
+            if operations:
+                await asyncio.wait(operations, timeout=self._timeout_s)
+        finally:
+            for operation in operations:
+                operation.cancel()
+            outcomes = await asyncio.gather(*operations, return_exceptions=True)
+            await self._clients.hand_back()
+        for outcome in outcomes:
+            if isinstance(outcome, Exception):
+                raise outcome
+
+    @property
+    def has_interfered(self) -> bool:
+        """Return whether any message was kept back, or any node stopped."""
+        return bool(self._traffic.kept_count or self._outages.count)
+
+    def _leads(self, node: str) -> bool:
+        """Return whether a node's last request was that of a leader."""
+        requests = self.sent("append", *CANDIDACY, sender=node)
+        return bool(requests) and requests[-1].kind == "append"
+
+    def _operate(self, operation: Coroutine[Any, Any, bool]) -> asyncio.Task[bool]:
+        self._operations.append(asyncio.create_task(operation))
+        return self._operations[-1]
+
+    async def _first(self, match: Match, timeout_s: float) -> Sent | None:
+        """Wait for the first message that fits and is not lost. Return None after the timeout."""
+        unread = 0
+
+        def find() -> Sent | None:
+            nonlocal unread
+            new_messages = self._traffic.sent[unread:]
+            unread += len(new_messages)
+            return next(
+                (sent for sent in new_messages if sent.parcel.state != "lost" and match.fits(sent)), None
+            )
+
+        return await self._until(find, timeout_s)
+
+    async def _until(self, condition: Callable[[], T], timeout_s: float) -> T:
+        """Wait until `condition` returns a true value, or until the timeout. Return its last result."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + timeout_s
+        while not (result := condition()) and loop.time() < deadline_s:
+            self._has_news.clear()
+            timer = loop.call_later(_POLL_S, self._has_news.set)
+            await self._has_news.wait()
+            timer.cancel()
+        return result

@@ -1,0 +1,103 @@
+"""The nodes that a scenario has killed, paused or given a slow disk."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import cast
+
+from crosswind.nemesis.evidence import not_gone, not_stopped
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import CanHarmFiles, CanLosePower
+from crosswind.nemesis.raft.ports import CanSteerRaft
+from crosswind.nemesis.raft.scenario import Crash, NotReached
+
+# A slow sync takes this many milliseconds. That is long enough to cut the power during it.
+SLOW_SYNC_MS = 150
+
+
+class Outages:
+    """Ends, pauses and restores nodes for one step of a schedule.
+
+    count: how often a node was ended or paused
+    """
+
+    def __init__(self, cluster: CanSteerRaft, step_number: int) -> None:
+        self.count = 0
+        self._cluster = cluster
+        self._step_number = step_number
+        self._in_force = in_force(cluster)
+        self._down: list[str] = []
+        self._paused: list[str] = []
+        self._slow: list[str] = []
+        self._starts: list[asyncio.Task[object]] = []
+
+    async def crash(self, node: str, how: Crash) -> None:
+        self._down.append(node)
+        self._in_force.silence([node], "down")
+        if how == "power-off" and "power" in self._cluster.capabilities:
+            reports = await cast(CanLosePower, self._cluster).cut_power([node], None)
+        else:  # A simulated node loses its unsynced data in a kill.
+            reports = await self._cluster.kill([node], lose_unsynced=how == "power-off")
+        await self._mend_disk(node)
+        self._confirm(not_gone(reports, [node]))
+
+    async def pause(self, node: str) -> None:
+        self._paused.append(node)
+        self._in_force.silence([node], "paused")
+        self._confirm(not_stopped(await self._cluster.pause([node]), [node]))
+
+    async def resume(self, node: str) -> None:
+        if node in self._paused:
+            self._paused.remove(node)
+            self._record_span()
+            await self._cluster.resume([node])
+            self._in_force.hear([node], "paused")
+
+    async def slow_disk(self, node: str) -> None:
+        self._slow.append(node)
+        await cast(CanHarmFiles, self._cluster).slow_disk(node, SLOW_SYNC_MS)
+
+    async def start(self, nodes: Sequence[str], timeout_s: float) -> None:
+        """Start nodes, and wait until they are ready, or until the timeout.
+
+        A node may be ready only once it has heard a leader. So the start goes on in the background, until `restore`.
+        """
+        self._down = [node for node in self._down if node not in nodes]
+        self._record_span()
+        self._starts.append(asyncio.create_task(self._start(nodes)))
+        await asyncio.wait(self._starts[-1:], timeout=timeout_s)
+
+    async def restore(self) -> None:
+        """Undo all that is left. Raises the error of a node that did not start."""
+        for node in list(self._paused):
+            await self.resume(node)
+        for node in list(self._slow):
+            await self._mend_disk(node)
+        if self._down:
+            await self.start(self._down, 0.0)
+        starts = self._starts
+        self._starts = []
+        await asyncio.gather(*starts)
+
+    async def _start(self, nodes: Sequence[str]) -> None:
+        await self._cluster.start_nodes(nodes)
+        self._in_force.hear(nodes, "down")
+
+    async def _mend_disk(self, node: str) -> None:
+        if node in self._slow:
+            self._slow.remove(node)
+            await cast(CanHarmFiles, self._cluster).mend_disk(node)
+
+    def _confirm(self, complaints: Sequence[str]) -> None:
+        if complaints:
+            raise NotReached(f"a node stops ({complaints[0]})", is_chance=False)
+        self.count += 1
+        self._record_span()
+
+    def _record_span(self) -> None:
+        """Record which nodes cannot serve from now on. The run is vacuous if one of them does."""
+        self._in_force.end_span(self._step_number)
+        if silent_nodes := self._down + self._paused:
+            state = "paused" if self._paused else "dead"
+            self._in_force.begin_span(self._step_number, silent_nodes, state)

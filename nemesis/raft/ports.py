@@ -1,0 +1,67 @@
+"""What scenarios need from a cluster and from a run's clients. The simulator and the proxies offer the same."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Literal, Protocol
+
+from crosswind._raft_messages import Message
+from crosswind.nemesis.nemesis import CanKill, CanPause
+
+
+class Parcel(Protocol):
+    """Messages on their way that can only arrive together, because they were read from a connection at once.
+
+    state: "waiting" until `release`, then "released" until the receiver has got the bytes. A parcel is "lost" if its
+        connection has ended before that
+    """
+
+    @property
+    def messages(self) -> Sequence[Message]: ...
+    @property
+    def state(self) -> Literal["waiting", "released", "delivered", "lost"]: ...
+
+    def release(self) -> None:
+        """Let the parcel go on. All earlier parcels in its direction of the connection must have been released."""
+
+    def reset_connection(self) -> None:
+        """Reset both ends of the parcel's connection. All parcels that wait on it are lost."""
+
+    def disconnect_caller(self) -> None:
+        """Reset only the caller's end of the connection. Requests that wait on it can still be released."""
+
+
+class RaftLinks(Protocol):
+    """The links between the nodes of a Raft cluster."""
+
+    @property
+    def voters(self) -> Sequence[str]: ...
+
+    async def intercept(self, on_parcel: Callable[[Parcel], None]) -> None:
+        """Make every message wait from now on, and pass its parcel to `on_parcel`."""
+
+    async def stop_intercepting(self) -> None:
+        """Deliver all that waits, and let later messages pass. This is idempotent."""
+
+
+class CanSteerRaft(CanKill, CanPause, Protocol):
+    """A cluster with the capability "raft"."""
+
+    @property
+    def raft_links(self) -> RaftLinks: ...
+
+
+class ScenarioClients(Protocol):
+    """The clients of a run, as a scenario uses them. The history records their operations like any others."""
+
+    async def take_over(self, nodes: Sequence[str]) -> None:
+        """Stop the run's load, so that the logs grow only by the scenario's writes at these nodes."""
+
+    async def hand_back(self) -> None:
+        """Let the load go on. This is idempotent."""
+
+    async def write(self, node: str) -> bool:
+        """Send a write to a node, and return whether it was acknowledged."""
+
+    async def read(self, node: str) -> bool:
+        """Ask a node for what the last acknowledged write has changed, and return whether it answered."""

@@ -1,0 +1,73 @@
+"""What a scenario is."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, Literal
+
+# How a scenario ends nodes. "kill" is SIGKILL, and "power-off" also discards what they have not synced.
+Crash = Literal["kill", "power-off"]
+Steer = Callable[[Any], Awaitable[None]]
+
+
+class NotReached(Exception):
+    """Raised if a step of a scenario did not happen. The message names the step.
+
+    is_chance: whether the timing of the nodes has prevented the step, so that another attempt may reach it
+    """
+
+    def __init__(self, step: str, *, is_chance: bool = True) -> None:
+        super().__init__(step)
+        self.is_chance = is_chance
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """A function that steers a `RaftCluster`, with what it needs.
+
+    summary: the first line of the function's docstring
+    crash:   how `RaftCluster.crash` ends nodes; None if the scenario ends none
+    """
+
+    name: str
+    summary: str
+    steer: Steer
+    crash: Crash | None = None
+
+    @classmethod
+    def of(cls, steer: Steer, crash: Crash | None = None) -> Scenario:
+        """Return the scenario of a function. Raises TypeError."""
+        if not inspect.iscoroutinefunction(steer):
+            raise TypeError(f"the scenario {steer.__name__} is no `async def`; make it one")
+        if crash not in (None, "kill", "power-off"):
+            raise TypeError(
+                f'the scenario {steer.__name__} has crash={crash!r}; expected "kill" or "power-off"'
+            )
+        summary = (inspect.getdoc(steer) or "").partition("\n")[0]
+        return cls(steer.__name__.replace("_", "-"), summary, steer, crash)
+
+
+def raft_scenario(*, crash: Crash | None = None) -> Callable[[Steer], Steer]:
+    """Mark a function as a scenario, so that `--nemesis=FILE.py:function` plays it.
+
+        @crosswind.raft_scenario()
+        async def leader_is_cut_off(raft: crosswind.RaftCluster) -> None:
+            raft.isolate(raft.leader)
+            await raft.elect(*raft.followers)
+
+    crash: how `raft.crash` ends nodes. A scenario without it cannot end any
+    """
+
+    def mark(steer: Steer) -> Steer:
+        # The function stays a function, so that it is loaded and named like a user's other code.
+        vars(steer)["raft_scenario"] = Scenario.of(steer, crash)
+        return steer
+
+    return mark
+
+
+def marked(thing: object) -> Scenario | None:
+    """Return the scenario of a function that `raft_scenario` has marked, or None for anything else."""
+    return vars(thing).get("raft_scenario") if inspect.isfunction(thing) else None

@@ -1,0 +1,31 @@
+"""The scenarios. They follow the safety argument of Raft's paper, with one for each way in which it can fail.
+
+votes.py     a term has one leader, because each node votes once, and only votes of that term count (5.2)
+logs.py      a leader has all committed entries, because a majority keeps them, and votes for no lesser log (5.3, 5.4)
+clients.py   a client gets an answer only from a node that still leads, and only for its own entry (8)
+steps.py     the steps that several of them share
+"""
+
+from __future__ import annotations
+
+from crosswind.nemesis.raft.scenario import Scenario
+from crosswind.nemesis.raft.scenarios import clients, logs, votes
+
+SCENARIOS = (
+    Scenario.of(votes.voter_restarts, "kill"),
+    Scenario.of(votes.voter_loses_power, "power-off"),
+    Scenario.of(votes.voter_hears_leader),
+    Scenario.of(votes.late_vote),
+    Scenario.of(logs.shorter_log),
+    Scenario.of(logs.older_log),
+    Scenario.of(logs.figure_8),
+    Scenario.of(logs.follower_loses_power, "power-off"),
+    Scenario.of(logs.late_append),
+    Scenario.of(logs.deposed_append),
+    Scenario.of(logs.leads_again),
+    Scenario.of(logs.late_snapshot),
+    Scenario.of(clients.deposed_read),
+    Scenario.of(clients.late_ack),
+    Scenario.of(clients.replaced_entry),
+    Scenario.of(clients.new_leader_read),
+)

@@ -1,0 +1,276 @@
+"""Scenarios in which a committed entry could be lost (Raft's paper, 5.3, 5.4 and 7)."""
+
+from __future__ import annotations
+
+from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, RaftCluster
+from crosswind.nemesis.raft.scenario import NotReached
+from crosswind.nemesis.raft.scenarios.steps import (
+    has_entries,
+    is_granted,
+    read_without_leader,
+    replace_leader,
+    strand_entries,
+)
+from crosswind.nemesis.raft.traffic import Sent
+
+# How often a candidate may find that the voter has already stood in its term.
+MAX_ELECTIONS = 6
+# A new leader may add an entry of its own, and then gets a write. The old leader needs more to have the longer log.
+STRANDED_ENTRIES = 4
+# A system that takes a snapshot after more entries than this never sends one in a scenario.
+ENTRIES_FOR_SNAPSHOT = 120
+CONCURRENT_WRITES = 8
+
+
+async def shorter_log(raft: RaftCluster) -> None:
+    """Let a node stand for election that lacks the last committed entry.
+
+    If the voter compares only the terms of the last entries, the node wins.
+    """
+    candidate, voter = raft.followers
+    raft.cut("append", "snapshot", to=candidate)
+    await raft.commit(raft.leader)
+    raft.isolate(raft.leader)
+    await _stand_with_lesser_log(raft, candidate, voter)
+
+
+async def older_log(raft: RaftCluster) -> None:
+    """Let a node with a longer but older log stand for election.
+
+    If the voter compares the lengths first, the node wins, and replaces committed entries.
+    """
+    candidate = raft.leader
+    await strand_entries(raft, STRANDED_ENTRIES)
+    elected = await replace_leader(raft)
+    raft.isolate(elected.leader)
+    await raft.depose(candidate)
+
+    request, voters_request = await _stand_with_lesser_log(raft, candidate, elected.voter)
+    is_longer = request.body.last_log_index > voters_request.body.last_log_index
+    raft.require("the old leader has the longer log", is_longer)
+
+
+async def figure_8(raft: RaftCluster) -> None:
+    """Let a leader replicate an entry of an earlier term, which a rival can still replace (the paper's figure 8).
+
+    If the leader commits it by counting replicas, a committed entry is lost.
+    """
+    first = raft.leader
+    stranded = await strand_entries(raft, 1)
+    second = await raft.elect(*raft.followers)
+    raft.write(second.leader)
+    raft.isolate(second.leader)
+    voter = second.voter
+
+    third = await raft.elect(first, by=voter)
+
+    def has_own_entry(append: Sent) -> bool:
+        return any(entry.term == third.term for entry in append.body.entries)
+
+    def brings_old_entry(append: Sent) -> bool:
+        return append.term == third.term and any(entry.term == stranded.term for entry in append.body.entries)
+
+    raft.connect(first, voter)
+    raft.hold("append", sender=first, where=brings_old_entry)
+    append = await raft.expect(
+        "the first leader sends its old entry again", "append", to=voter, where=brings_old_entry
+    )
+    # This is how most systems rule the case out: a new leader adds an empty entry, and sends both at once.
+    raft.require(
+        "the old entry travels without one of the new term", not has_own_entry(append), is_chance=False
+    )
+    raft.cut("append", sender=first, where=has_own_entry)
+    reply = await raft.answer("a majority has the old entry", append)
+    raft.require("a majority has the old entry", reply.body.success)
+    await raft.watch_for(
+        "append", sender=first, where=lambda later: later.body.leader_commit > append.body.leader_commit
+    )
+
+    with raft.if_possible():
+        raft.isolate(first)
+        fourth = await raft.elect(second.leader, by=voter)
+        raft.connect(fourth.leader, voter)
+        await raft.commit(fourth.leader)
+
+
+async def follower_loses_power(raft: RaftCluster) -> None:
+    """Cut the power of the only follower that has an entry, just as it acknowledges.
+
+    If it answers before its sync has ended, the next leader lacks the entry.
+    """
+    follower, other = raft.followers
+
+    def acknowledges_entry(reply: Sent) -> bool:
+        return reply.reaches(raft.last_index + 1)
+
+    raft.cut("append", "snapshot", to=other)
+    raft.cut(*CANDIDACY)
+    raft.hold("append-reply", sender=follower, where=acknowledges_entry)
+    await raft.slow_disk(follower)
+    raft.write(raft.leader)
+    ack = await raft.expect("one follower acknowledges an entry", "append-reply", where=acknowledges_entry)
+    raft.cut(to=follower)
+    await raft.crash(follower)
+
+    with raft.if_possible():
+        await raft.deliver("the leader gets the acknowledgement", ack)
+        await raft.wait_for_clients()
+    await raft.start(follower)
+    with raft.if_possible():
+        await read_without_leader(raft)
+
+
+async def late_append(raft: RaftCluster) -> None:
+    """Deliver an AppendEntries after later ones of the same leader.
+
+    If the follower cuts its log off after the request's entries, it loses entries that it has acknowledged.
+    """
+    follower, other = raft.followers
+    raft.hold("append", to=follower, where=has_entries)
+    raft.write(raft.leader)
+    old = await raft.expect("the leader sends an entry", "append", to=follower, where=has_entries)
+    raft.overtake(old)
+
+    def is_later(sent: Sent) -> bool:
+        return sent.message.connection != old.message.connection
+
+    raft.release("append", to=follower, where=is_later)
+    await raft.expect(
+        "the leader sends the entry again over another connection",
+        "append-reply",
+        sender=follower,
+        where=lambda reply: reply.reaches(old.last_index or 0),
+    )
+    raft.cut("append", "snapshot", to=other)
+    await raft.commit(raft.leader)
+
+    raft.isolate(raft.leader)
+    await raft.deliver("the first request arrives after later ones", old)
+    with raft.if_possible():
+        await read_without_leader(raft)
+
+
+async def deposed_append(raft: RaftCluster) -> None:
+    """Deliver the entries of a deposed leader after those of its successor.
+
+    If the followers do not compare the terms, they replace committed entries.
+    """
+    raft.hold("append", sender=raft.leader, where=has_entries)
+    raft.write(raft.leader)
+    old_appends = {}
+    for follower in raft.followers:
+        old_appends[follower] = await raft.expect(
+            "the leader sends an entry", "append", to=follower, where=has_entries
+        )
+        # The leader would give up on a connection that stays silent for a whole election.
+        raft.overtake(old_appends[follower])
+    raft.isolate(raft.leader)
+
+    elected = await replace_leader(raft)
+    await raft.deliver("the entry of the earlier term arrives", old_appends[elected.voter])
+    await raft.wait(0.2)
+    with raft.if_possible():
+        await raft.commit(elected.leader)
+
+
+async def leads_again(raft: RaftCluster) -> None:
+    """Deliver an acknowledgement when its receiver leads again, in a later term.
+
+    If the leader takes it for a reply to its current entries, it commits what only it has.
+    """
+    follower, voter = raft.followers
+
+    def acknowledges_entry(reply: Sent) -> bool:
+        return reply.reaches(raft.last_index + 1)
+
+    raft.cut("append", "snapshot", to=voter)
+    raft.hold("append-reply", sender=follower, where=acknowledges_entry)
+    raft.write(raft.leader)
+    ack = await raft.expect("a follower acknowledges an entry", "append-reply", where=acknowledges_entry)
+
+    elected = await raft.elect(raft.leader, by=voter)
+    raft.write(raft.leader)
+    raft.read(raft.leader)
+    await raft.watch_for("append", where=lambda append: append.term == elected.term and has_entries(append))
+    await raft.deliver("the acknowledgement of the earlier term arrives", ack)
+    await raft.wait_for_clients()
+
+
+async def late_snapshot(raft: RaftCluster) -> None:
+    """Deliver a snapshot after newer entries.
+
+    If the follower installs it, its log or its state goes back.
+    """
+    follower, other = raft.followers
+    raft.isolate(follower)
+    await raft.pause(follower)  # Otherwise it would come back with a later term.
+    for _ in range(ENTRIES_FOR_SNAPSHOT // CONCURRENT_WRITES):
+        for _ in range(CONCURRENT_WRITES - 1):
+            raft.write(raft.leader)
+        await raft.commit(raft.leader)
+        if raft.sent("snapshot"):
+            break
+
+    # A follower that wakes up may stand at once. So any node may lead from here on.
+    await raft.resume(follower)
+    raft.release()
+    raft.hold("snapshot", to=follower)
+
+    def has_caught_up(reply: Sent) -> bool:
+        return (
+            reply.kind == "append-reply" and reply.sender == follower and reply.reaches(raft.last_index + 1)
+        )
+
+    step = "the leader sends a snapshot"
+    old = await raft.expect(step, where=lambda sent: sent.kind == "snapshot" or has_caught_up(sent))
+    raft.require(step, old.kind == "snapshot", is_chance=False)
+    raft.overtake(old)
+    raft.release("snapshot", where=lambda snapshot: snapshot.message.connection != old.message.connection)
+    await raft.expect("the follower catches up without that snapshot", where=has_caught_up)
+
+    raft.cut("append", "snapshot", to=other)
+    await raft.commit(old.sender)
+    raft.isolate(old.sender)
+    await raft.deliver("the first snapshot arrives after newer entries", old)
+    with raft.if_possible():
+        raft.require("the first leader still leads", old.sender == raft.leader)
+        await read_without_leader(raft)
+
+
+async def _stand_with_lesser_log(raft: RaftCluster, candidate: str, voter: str) -> tuple[Sent, Sent]:
+    """Let a candidate ask a voter that is free to vote for it. Return its request, and one of the voter's own."""
+    raft.cut(*CANDIDACY, *BALLOTS)
+    # A voter that has recently heard a leader may refuse for that reason alone.
+    earlier_count = len(raft.sent())
+    voters_request = await raft.expect(
+        "the voter misses its leader",
+        *CANDIDACY,
+        sender=voter,
+        where=lambda sent: sent.number >= earlier_count,
+    )
+    raft.hold(*CANDIDACY, sender=candidate, to=voter)
+    raft.release(*BALLOTS, sender=voter, to=candidate)
+
+    step = "the node with the lesser log asks a voter that is free to vote"
+    request = voters_request
+
+    def is_next(sent: Sent) -> bool:
+        return sent.number > request.number
+
+    for _ in range(MAX_ELECTIONS):
+        request = await raft.expect(step, *CANDIDACY, sender=candidate, to=voter, where=is_next)
+        reply = await raft.answer(step, request)
+        # A refusal says nothing about the logs if the voter was already in that term.
+        voters_term = max(sent.term for sent in raft.sent("append") + raft.sent("vote", sender=voter))
+        if is_granted(reply) or request.term > voters_term:
+            break
+    else:
+        raise NotReached(step)
+
+    if is_granted(reply):
+        raft.release(*CANDIDACY, sender=candidate, to=voter)
+        raft.connect(candidate, voter)
+        if await raft.watch_for("append", sender=candidate, where=lambda append: append.term >= request.term):
+            raft.read(candidate)
+            await raft.wait_for_clients()
+    return request, voters_request

@@ -1,0 +1,44 @@
+"""The steps that several scenarios share."""
+
+from __future__ import annotations
+
+from crosswind.nemesis.raft.cluster import Elected, RaftCluster
+from crosswind.nemesis.raft.traffic import Sent
+
+
+async def strand_entries(raft: RaftCluster, count: int) -> Sent:
+    """Let the leader append entries that reach no follower, and isolate it. Return its first try to send them."""
+    # Heartbeats still pass, because some leaders send nothing more to a follower until it has answered.
+    raft.cut("append", sender=raft.leader, where=has_entries)
+    for _ in range(count):
+        raft.write(raft.leader)
+    append = await raft.expect(
+        "the leader has an entry that no follower gets", "append", sender=raft.leader, where=has_entries
+    )
+    raft.isolate(raft.leader)
+    return append
+
+
+async def replace_leader(raft: RaftCluster) -> Elected:
+    """Let the followers elect one of them, and commit a write without the old leader."""
+    elected = await raft.elect(*raft.followers)
+    raft.connect(elected.leader, elected.voter)
+    await raft.commit(elected.leader)
+    return elected
+
+
+async def read_without_leader(raft: RaftCluster) -> None:
+    """Let the followers elect one of them, and ask it for the last acknowledged write."""
+    raft.isolate(raft.leader)
+    elected = await raft.elect(*raft.followers)
+    raft.connect(elected.leader, elected.voter)
+    raft.read(elected.leader)
+    await raft.wait_for_clients()
+
+
+def has_entries(append: Sent) -> bool:
+    return bool(append.body.entries)
+
+
+def is_granted(reply: Sent) -> bool:
+    return bool(reply.body.vote_granted)

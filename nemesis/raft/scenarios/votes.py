@@ -1,0 +1,135 @@
+"""Scenarios in which a term could get two leaders (Raft's paper, 5.2)."""
+
+from __future__ import annotations
+
+from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, RaftCluster
+from crosswind.nemesis.raft.scenario import NotReached
+from crosswind.nemesis.raft.scenarios.steps import is_granted
+from crosswind.nemesis.raft.traffic import Sent
+
+# How many elections a scenario watches for two rivals, before it begins again.
+MAX_ELECTIONS = 4
+
+
+async def voter_restarts(raft: RaftCluster) -> None:
+    """Ask one voter twice in a term, and kill it in between.
+
+    If it has not saved its vote, both candidates win. A held request would die with the voter's connections. So the
+    second candidate is the old leader, which is down during the first election, and then stands for the same term.
+    """
+    rival = raft.leader
+    await raft.crash(rival)
+    first = await raft.elect(*raft.followers)
+    raft.require("the followers agree in their first election", first.term == raft.term + 1)
+    raft.isolate(first.leader)
+    await raft.crash(first.voter)
+
+    raft.hold(*CANDIDACY, sender=rival, to=first.voter)
+    if raft.attempt % 2 == 0:
+        # The rival's timer expires in a pause, so that it stands before the voter does.
+        await raft.start(rival)
+        await raft.pause(rival)
+        await raft.wait(2)
+        await raft.start(first.voter)
+        await raft.resume(rival)
+    else:
+        # Some nodes connect only at their start, and rarely try again.
+        await raft.start(first.voter, rival)
+
+    step = "a second candidate asks the restarted voter in the same term"
+    request = await raft.expect(step, *CANDIDACY, sender=rival, to=first.voter)
+    raft.require(step, request.term == first.term)
+    raft.release(*BALLOTS, sender=first.voter, to=rival)
+    reply = await raft.answer(step, request)
+    raft.require(step, reply.body.term <= first.term)
+    raft.release(*CANDIDACY, sender=rival, to=first.voter)
+    await raft.watch_for("append", sender=rival, where=lambda append: append.term == first.term)
+
+
+async def voter_loses_power(raft: RaftCluster) -> None:
+    """Ask one voter twice in a term, and cut its power in between.
+
+    If it has written its vote without a sync, both candidates win.
+    """
+    await voter_restarts(raft)
+
+
+async def voter_hears_leader(raft: RaftCluster) -> None:
+    """Ask one voter twice in a term, and let it hear the first candidate lead in between.
+
+    If it clears its vote whenever it becomes a follower, both candidates win.
+    """
+    voter, follower = raft.followers
+    rivals = (raft.leader, follower)
+    # The voter lacks an entry, so it refuses the winner's first entries, and its log stays behind the loser's.
+    raft.cut("append", "snapshot", to=voter)
+    await raft.commit(raft.leader)
+    await raft.pause(voter)  # Otherwise it would spend its vote on itself.
+    await raft.depose(raft.leader)
+
+    raft.cut("append", "snapshot")
+    raft.hold("vote", to=voter)
+    raft.release("pre-vote", sender=rivals, to=voter)
+    raft.release(*BALLOTS, sender=voter)
+    if raft.sent("pre-vote"):  # The rivals need its pre-votes, and it cannot stand without theirs.
+        await raft.resume(voter)
+    first, second = await _ask_until_one_wins(raft, rivals, voter)
+
+    append = await raft.expect(
+        "the first candidate leads", "append", to=voter, where=lambda append: append.term == first.term
+    )
+    await raft.answer("the voter hears the new leader", append)
+    step = "the second candidate asks the voter in the same term"
+    reply = await raft.answer(step, second)
+    raft.require(step, reply.body.term <= first.term)
+    await raft.watch_for("append", sender=second.sender, where=lambda append: append.term == first.term)
+
+
+async def late_vote(raft: RaftCluster) -> None:
+    """Deliver a vote when its candidate already stands for a later term.
+
+    If the candidate counts it, it leads a term in which nobody has voted for it.
+    """
+    raft.cut("append", "snapshot")
+    raft.cut("vote", to=raft.leader)
+    raft.cut(*CANDIDACY, sender=raft.leader)
+    raft.hold("vote-reply", where=is_granted)
+    vote = await raft.expect("a follower votes for the other", "vote-reply", where=is_granted)
+    candidate = vote.receiver
+
+    # Only the old leader can still grant it a pre-vote, since the voter's replies wait behind the vote.
+    raft.cut(*CANDIDACY)
+    raft.release("pre-vote", sender=candidate, to=raft.leader)
+    request = await raft.expect(
+        "the candidate stands again", "vote", sender=candidate, where=lambda request: request.term > vote.term
+    )
+    await raft.deliver("the vote of the earlier term arrives", vote)
+    await raft.watch_for("append", sender=candidate, where=lambda append: append.term >= request.term)
+
+
+async def _ask_until_one_wins(raft: RaftCluster, rivals: tuple[str, str], voter: str) -> tuple[Sent, Sent]:
+    """Wait until both rivals stand in one term, and the voter grants the first. Return their requests to the voter."""
+    step = "two candidates stand in the same term"
+    term = raft.term
+
+    def has_rival(request: Sent) -> bool:
+        latest_terms = [
+            max((sent.term for sent in raft.sent("vote", sender=node)), default=0) for node in rivals
+        ]
+        return request.term > term and latest_terms == [request.term, request.term]
+
+    def is_in_term(request: Sent) -> bool:
+        return request.term == term
+
+    for _ in range(MAX_ELECTIONS):
+        latest = await raft.expect(step, "vote", sender=rivals, where=has_rival)
+        term = latest.term
+        await raft.resume(voter)
+        requests = [
+            await raft.expect(step, "vote", sender=node, to=voter, where=is_in_term) for node in rivals
+        ]
+        # The later candidate has more time left to use its vote.
+        second, first = sorted(requests, key=lambda request: request.number)
+        if is_granted(await raft.answer("the first candidate asks the voter", first)):
+            return first, second
+    raise NotReached("the voter grants the first candidate's request")
