@@ -415,7 +415,8 @@ class Trial:
 
     async def _run_phases(self, cluster: Cluster, load: Load, phases: Phases) -> None:
         """Take a started cluster through the load and the faults, the healing and the final reads."""
-        in_force(cluster).clients = ScenarioClients(load)
+        scenario_clients = ScenarioClients(load)
+        in_force(cluster).clients = scenario_clients
         injector = self._create_injector(cluster, phases)
         self.harm = injector
         self._progress.harm = injector
@@ -430,6 +431,7 @@ class Trial:
             self.enter("heal")
             if not self.abandoned:
                 await injector.heal()
+                await scenario_clients.close()
         if load.meter is not None:
             self.facts["rate"] = load.meter.facts()
         # After an early stop, the last faults were healed just above, outside the schedule. Nobody has called

@@ -12,6 +12,7 @@ A nemesis is one kind of fault. nemesis.py has the interfaces, base.py the defau
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from difflib import get_close_matches
 
 from crosswind.nemesis.disk.bit_rot import BitRot
@@ -89,6 +90,12 @@ def having(trait: str) -> tuple[str, ...]:
 def does_of(word: str) -> Does:
     """Return the declaration of a built-in fault, given as "kill" or "kill:api". Other faults count as undeclared."""
     return declared(NEMESES.get(Aimed.parse(word).name))
+
+
+def listed_faults(names: Iterable[str]) -> str:
+    """Join the names of faults for a message. `raft` stands for its scenarios, which would double the list."""
+    scenarios = {nemesis.name for nemesis in EACH_SCENARIO}
+    return ", ".join(name for name in names if name not in scenarios)
 
 
 def resolve(name: str) -> Nemesis:

@@ -312,12 +312,23 @@ class HasDisks(ABC):
         return {name: killed[name] | lost[name] for name in nodes}
 
     async def hold_sync(self, nodes: Sequence[str], turn: int) -> dict[str, str]:
-        seen_points = {point for node in nodes for point in await self.disks.points(node)}
-        syncs = sorted(point for point in seen_points if point.startswith("before sync "))
+        syncs = await self._sync_points(nodes)
         if not syncs:
             return {}
         # Some files are synced only rarely. If the chosen one is not, any other will do.
         return await self._hold_at(nodes, [syncs[turn % len(syncs)]]) or await self._hold_at(nodes, syncs)
+
+    async def stall_syncs(self, node: str) -> None:
+        if syncs := await self._sync_points([node]):
+            await self.disks.arm(node, syncs)
+
+    async def resume_syncs(self, node: str) -> None:
+        await self.disks.release(node)
+
+    async def _sync_points(self, nodes: Sequence[str]) -> list[str]:
+        """Return the crash points just before the syncs that these nodes have made so far."""
+        seen_points = {point for node in nodes for point in await self.disks.points(node)}
+        return sorted(point for point in seen_points if point.startswith("before sync "))
 
     async def _hold_at(self, nodes: Sequence[str], points: Sequence[str]) -> dict[str, str]:
         async def any_is_blocked() -> bool:

@@ -20,7 +20,7 @@ _FILE = Path(MESSAGES_FILE).name
 # A shorter interval costs more requests. A longer one delays the clients for longer while a batch is decoded.
 _INTERVAL_S = 0.05
 # During a scenario, each message waits for the next request. So this interval adds to the delay of the links.
-_INTERCEPTING_INTERVAL_S = 0.003
+_INTERCEPTING_INTERVAL_S = 0.005
 # The rules hold a whole recording in memory, so that of a long run ends at this size.
 MAX_STORED_BYTES = 2**28
 

@@ -31,7 +31,7 @@ from crosswind.harness.planning.scenarios import check_voters
 from crosswind.harness.protocols import Client, Clients, Cluster, Slot
 from crosswind.harness.trial import RECOVERY_DEADLINE_S, System, Trial
 from crosswind.harness.watch import Watch
-from crosswind.nemesis import NEMESES
+from crosswind.nemesis import NEMESES, listed_faults
 from crosswind.nemesis.nemesis import Facts, Nemesis, Step
 from crosswind.nemesis.raft.scenario import marked
 from crosswind.nemesis.schedule import lacking, offers
@@ -93,7 +93,7 @@ class Orchestrator(System[Clouds]):
         return plan.cluster
 
     def supports(self, plan: Plan) -> str:
-        return f"cluster {plan.cluster} supports {', '.join(supported(plan.cluster))}"
+        return f"cluster {plan.cluster} supports {listed_faults(supported(plan.cluster))}"
 
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int

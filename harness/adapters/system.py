@@ -57,7 +57,7 @@ from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.protocols import Client, Clients, Slot
 from crosswind.harness.trial import System
 from crosswind.harness.watch import Watch
-from crosswind.nemesis import NEMESES, does_of
+from crosswind.nemesis import NEMESES, does_of, listed_faults
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import AT_CLIENTS, Nemesis, Step
@@ -202,7 +202,7 @@ class UserSystem(System[Described]):
         return self.name
 
     def supports(self, plan: Plan) -> str:
-        return f"{self.name} supports {', '.join(self._nemeses_on(plan.network))}"
+        return f"{self.name} supports {listed_faults(self._nemeses_on(plan.network))}"
 
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
@@ -338,7 +338,7 @@ class UserSystem(System[Described]):
         if "raft" not in backend_of(self.description, plan.network).offers(self.description):
             raise PlanError.about(
                 option,
-                "a scenario holds messages back, which works only between local processes; give the class `start`",
+                "a scenario must hold messages back, so it needs local processes; give the class `start`",
             )
         check_voters(scenarios, len(raft.voters))
 
@@ -356,7 +356,7 @@ class UserSystem(System[Described]):
                 condition = ""
             raise PlanError.about(
                 f"--nemesis={name} --system={self.word}",
-                f"not supported{condition}; supported: {', '.join(supported_faults)}",
+                f"not supported{condition}; supported: {listed_faults(supported_faults)}",
             )
 
     def check_machine(self, plan: Plan) -> None:

@@ -534,6 +534,9 @@ class Caller:
             finally:
                 await self._client.close()
 
+    async def close(self) -> None:
+        await self.__aexit__(None)
+
     async def connect(self) -> bool:
         """Open a session if there is none; return whether there is one now."""
         if self._client is None:

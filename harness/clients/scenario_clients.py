@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import count
 from random import Random
@@ -14,7 +15,7 @@ from crosswind.workloads.keyed import Keyed
 from crosswind.workloads.workload import Operation
 
 # Only a leader with a majority can open a session. So this many are opened for each node before a scenario begins.
-SESSIONS_PER_NODE = 8
+SESSIONS_PER_NODE = 4
 # How long the operations of the load get to end, before a scenario begins beside them.
 _REST_WITHIN_S = 0.3
 _POLL_S = 0.01
@@ -29,8 +30,7 @@ class ScenarioClients:
         self._load = next((load for load in self._loads if isinstance(load.workload, Keyed)), first_load)
         self._rng = Random(f"{first_load.plan.seed}/scenario-clients")
         self._write_numbers = count()
-        self._idle_callers: dict[str, list[Caller]] = {}
-        self._open_callers = contextlib.AsyncExitStack()
+        self._idle_callers: dict[str, list[Caller]] = defaultdict(list)
 
     async def take_over(self, nodes: Sequence[str]) -> None:
         for load in self._loads:
@@ -42,17 +42,23 @@ class ScenarioClients:
 
         if self._load.clients.has_sessions:
             for node in nodes:
-                self._idle_callers[node] = [await self._new_caller(node) for _ in range(SESSIONS_PER_NODE)]
-            callers = [caller for node in nodes for caller in self._idle_callers[node]]
+                idle_callers = self._idle_callers[node]
+                idle_callers += [
+                    self._load.caller(node) for _ in range(SESSIONS_PER_NODE - len(idle_callers))
+                ]
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(OPEN_TIMEOUT_S):
-                    await asyncio.gather(*(caller.connect() for caller in callers))
+                    await asyncio.gather(*(caller.connect() for caller in self._all_idle_callers()))
 
-    async def hand_back(self) -> None:
-        self._idle_callers.clear()
+    def hand_back(self) -> None:
         for load in self._loads:
             load.rests = False
-        await self._open_callers.aclose()
+
+    async def close(self) -> None:
+        """Close the clients that were kept for the next scenario."""
+        for caller in self._all_idle_callers():
+            await caller.close()
+        self._idle_callers.clear()
 
     async def write(self, node: str) -> bool:
         workload = self._load.workload
@@ -73,12 +79,18 @@ class ScenarioClients:
         return draw_read is not None and await self._ask(node, draw_read)
 
     async def _ask(self, node: str, draw: Callable[[Client], Operation]) -> bool:
-        idle_callers = self._idle_callers.get(node)
-        caller = idle_callers.pop() if idle_callers else await self._new_caller(node)
-        completion = await caller.ask_drawn(draw)
-        if completion.type == "ok" and idle_callers is not None:
-            idle_callers.append(caller)
+        idle_callers = self._idle_callers[node]
+        caller = idle_callers.pop() if idle_callers else self._load.caller(node)
+        if self._load.clients.has_sessions:
+            try:
+                completion = await caller.ask_drawn(draw)
+            finally:
+                idle_callers.insert(0, caller)
+        else:
+            # A new client costs little, and an old one's connection may have ended with a node.
+            async with caller:
+                completion = await caller.ask_drawn(draw)
         return completion.type == "ok"
 
-    async def _new_caller(self, node: str) -> Caller:
-        return await self._open_callers.enter_async_context(self._load.caller(node))
+    def _all_idle_callers(self) -> list[Caller]:
+        return [caller for callers in self._idle_callers.values() for caller in callers]

@@ -20,6 +20,7 @@ from crosswind.harness.planning.network import HOSTS, PROXIES
 from crosswind.harness.planning.plan import Plan, subject
 from crosswind.harness.planning.shapes import applies
 from crosswind.nemesis import NEMESES, does_of, having
+from crosswind.nemesis.disk.power_off import PowerOff
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.network.partition import Partition
@@ -27,6 +28,7 @@ from crosswind.nemesis.network.splits import MIN_NODES
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.pairs import AFTER, DURING, Pair, kinds_in, ways
 from crosswind.nemesis.process.kill import Kill
+from crosswind.nemesis.process.pause import Pause
 from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import (
     BACKGROUND,
@@ -251,8 +253,14 @@ class Space:
             has_faults = len(self.faults) > 1  # One of them is NO_FAULT.
             can_apply = has_faults if word == LONG_FAULTS else applies(SHAPE_FIELDS[word], self.workloads)
             return "" if can_apply else "no workload or fault of this hunt takes it"
+        return self._why_of_no_use(word)
+
+    def _why_of_no_use(self, word: str) -> str:
+        """Return why no hunt of this system would choose a workload or fault, or "" if one might."""
         if word in NEMESES and does_of(word).mixes:
             return "it only mixes other faults"
+        if does_of(word).is_scenario and not self.system.declares_raft:
+            return "only for a class with `raft`"
         # The orchestrator is Crosswind's built-in system. Only it has targets other than nodes, and only it offers the
         # capabilities that some workloads list in `needs`.
         hits_other_than_nodes = word in NEMESES and NEMESES[word].on != "nodes"
@@ -531,6 +539,11 @@ def _exclusion_names(name: str) -> set[str]:
     # A fault includes a kill or a partition if it needs all of their capabilities. Only a stop never does.
     if name != Stop.name:
         names.update(nemesis.name for nemesis in (Kill, Partition) if nemesis.needs <= needs)
+    if does_of(name).is_scenario:
+        # A scenario keeps nodes apart and pauses them. It needs a disk only to cut the power.
+        names.update((Partition.name, Pause.name))
+        if "disk" in needs:
+            names.add(PowerOff.name)
     return names
 
 

@@ -436,7 +436,9 @@ class Plan:
 
     def _built_in_fault(self, name: str) -> Nemesis:
         if name == ALL_SCENARIOS.name:
-            return playable_scenarios(self.subject.not_promised, is_simulated=self.cluster == SIMULATOR)
+            return playable_scenarios(
+                self.subject.not_promised, self.pace, is_simulated=self.cluster == SIMULATOR
+            )
         return self.subject.nemesis(name)
 
     def _user_faults(self) -> dict[str, Nemesis]:

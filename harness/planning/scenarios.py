@@ -14,7 +14,7 @@ from crosswind.nemesis.raft.fault import ALL_SCENARIOS, VOTERS
 from crosswind.nemesis.raft.scenario import Crash
 
 
-def playable_scenarios(not_promised: Collection[str], *, is_simulated: bool) -> Nemesis:
+def playable_scenarios(not_promised: Collection[str], pace: float, *, is_simulated: bool) -> Nemesis:
     """Return the nemesis `raft`, without the scenarios whose crashes the system or the machine does not allow."""
     obstacles: dict[Crash, str] = {}
     if "kill" in not_promised:
@@ -24,7 +24,9 @@ def playable_scenarios(not_promised: Collection[str], *, is_simulated: bool) -> 
         obstacles["power-off"] = "the system's class has power-off in not_promised"
     elif not is_simulated and (problem := _problem_with_disks()):
         obstacles["power-off"] = problem
-    return ALL_SCENARIOS.without(obstacles)
+    scenarios = ALL_SCENARIOS.without(obstacles)
+    scenarios.usual_time_s *= pace  # Without --time-limit, a run plays each of them.
+    return scenarios
 
 
 def check_voters(faults: Iterable[Nemesis], voter_count: int) -> None:

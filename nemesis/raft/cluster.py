@@ -79,6 +79,8 @@ class RaftCluster:
         self._has_news = asyncio.Event()
         self._traffic = Traffic(self.nodes, self._has_news.set)
         self._operations: list[asyncio.Task[bool]] = []
+        # How many messages `begin` has seen. A scenario's steps wait only for later ones.
+        self._earlier_count = 0
 
     # Which messages pass. The latest rule that fits a message decides.
 
@@ -107,8 +109,12 @@ class RaftCluster:
     # Single messages.
 
     def sent(self, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None) -> list[Sent]:
-        """Return such messages since the beginning, oldest first."""
+        """Return such messages, oldest first. The first ones are from just before the beginning."""
         return list(filter(Match(kinds, sender, to, where).fits, self._traffic.sent))
+
+    def has_new_entry(self, sent: Sent) -> bool:
+        """Return whether a message carries, follows or acknowledges an entry that was appended since the beginning."""
+        return sent.reaches(self.last_index + 1)
 
     async def expect(
         self, step: str, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None
@@ -124,10 +130,10 @@ class RaftCluster:
         return sent
 
     async def watch_for(
-        self, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None
+        self, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None, moments: float = 1.0
     ) -> Sent | None:
         """Wait a moment for a message that a correct node need not send. Return None if it does not come."""
-        return await self._first(Match(kinds, sender, to, where), self._moment_s)
+        return await self._first(Match(kinds, sender, to, where), moments * self._moment_s)
 
     async def deliver(self, step: str, sent: Sent) -> None:
         """Deliver a message, after those before it on its connection. Wait until its receiver has got it."""
@@ -233,11 +239,14 @@ class RaftCluster:
     async def resume(self, node: str) -> None:
         await self._outages.resume(node)
 
-    async def slow_disk(self, node: str) -> None:
-        """Make a node's syncs slow until it crashes, so that a reply that does not wait for one comes first."""
+    async def stall_syncs(self, node: str) -> None:
+        """Keep a node's next sync from ending, until `resume_syncs` or `crash`."""
         if self._crash != "power-off":
-            raise TypeError('this scenario slows a disk down, so it needs @raft_scenario(crash="power-off")')
-        await self._outages.slow_disk(node)
+            raise TypeError('this scenario stalls a disk, so it needs @raft_scenario(crash="power-off")')
+        await self._outages.stall_syncs(node)
+
+    async def resume_syncs(self, node: str) -> None:
+        await self._outages.resume_syncs(node)
 
     async def wait(self, moments: float = 1.0) -> None:
         """Let time pass, for something that no message shows. A moment is about the shortest election timeout."""
@@ -285,6 +294,7 @@ class RaftCluster:
                 where=lambda reply: reply.reaches(self.last_index),
             )
         self.reached.clear()
+        self._earlier_count = len(self._traffic.sent)
 
     async def end(self) -> None:
         """Release all messages, nodes and clients. This is idempotent."""
@@ -299,7 +309,7 @@ class RaftCluster:
             for operation in operations:
                 operation.cancel()
             outcomes = await asyncio.gather(*operations, return_exceptions=True)
-            await self._clients.hand_back()
+            self._clients.hand_back()
         for outcome in outcomes:
             if isinstance(outcome, Exception):
                 raise outcome
@@ -320,7 +330,7 @@ class RaftCluster:
 
     async def _first(self, match: Match, timeout_s: float) -> Sent | None:
         """Wait for the first message that fits and is not lost. Return None after the timeout."""
-        unread = 0
+        unread = self._earlier_count
 
         def find() -> Sent | None:
             nonlocal unread

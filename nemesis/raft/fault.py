@@ -35,6 +35,8 @@ TIMEOUT_MS = 3_000
 # A scenario that misses a step by chance begins again, unless it has already taken this many timeouts. More attempts
 # make findings repeat more often, and cost time on a system that makes the step impossible.
 RETRIES_WITHIN_TIMEOUTS = 2.0
+# A hunt plays each scenario early. With the usual weight, so many of them would crowd the other faults out afterwards.
+HUNT_WEIGHT = 1.0
 
 
 class Scenarios(BaseNemesis):
@@ -66,7 +68,9 @@ class Scenarios(BaseNemesis):
             needs.add("disk")
         self.needs = frozenset(needs)
         is_mix = len(scenarios) > 1
-        self.does = Does(harms, restarts="kill" in needs, mixes=is_mix, is_scenario=True)
+        self.does = Does(
+            harms, restarts="kill" in needs, mixes=is_mix, is_scenario=True, hunt_weight=HUNT_WEIGHT
+        )
         summary = "plays each `raft-` scenario in turn" if is_mix else _as_clause(scenarios[0].summary)
         self.about = About(summary, "the messages of each step")
 

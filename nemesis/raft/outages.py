@@ -1,4 +1,4 @@
-"""The nodes that a scenario has killed, paused or given a slow disk."""
+"""The nodes that a scenario has killed or paused, or whose disks it has stalled."""
 
 from __future__ import annotations
 
@@ -8,12 +8,9 @@ from typing import cast
 
 from crosswind.nemesis.evidence import not_gone, not_stopped
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanHarmFiles, CanLosePower
+from crosswind.nemesis.nemesis import CanLosePower
 from crosswind.nemesis.raft.ports import CanSteerRaft
 from crosswind.nemesis.raft.scenario import Crash, NotReached
-
-# A slow sync takes this many milliseconds. That is long enough to cut the power during it.
-SLOW_SYNC_MS = 150
 
 
 class Outages:
@@ -29,7 +26,7 @@ class Outages:
         self._in_force = in_force(cluster)
         self._down: list[str] = []
         self._paused: list[str] = []
-        self._slow: list[str] = []
+        self._stalled: list[str] = []
         self._starts: list[asyncio.Task[object]] = []
 
     async def crash(self, node: str, how: Crash) -> None:
@@ -39,7 +36,7 @@ class Outages:
             reports = await cast(CanLosePower, self._cluster).cut_power([node], None)
         else:  # A simulated node loses its unsynced data in a kill.
             reports = await self._cluster.kill([node], lose_unsynced=how == "power-off")
-        await self._mend_disk(node)
+        await self.resume_syncs(node)
         self._confirm(not_gone(reports, [node]))
 
     async def pause(self, node: str) -> None:
@@ -54,9 +51,14 @@ class Outages:
             await self._cluster.resume([node])
             self._in_force.hear([node], "paused")
 
-    async def slow_disk(self, node: str) -> None:
-        self._slow.append(node)
-        await cast(CanHarmFiles, self._cluster).slow_disk(node, SLOW_SYNC_MS)
+    async def stall_syncs(self, node: str) -> None:
+        self._stalled.append(node)
+        await self._cluster.stall_syncs(node)
+
+    async def resume_syncs(self, node: str) -> None:
+        if node in self._stalled:
+            self._stalled.remove(node)
+            await self._cluster.resume_syncs(node)
 
     async def start(self, nodes: Sequence[str], timeout_s: float) -> None:
         """Start nodes, and wait until they are ready, or until the timeout.
@@ -72,8 +74,8 @@ class Outages:
         """Undo all that is left. Raises the error of a node that did not start."""
         for node in list(self._paused):
             await self.resume(node)
-        for node in list(self._slow):
-            await self._mend_disk(node)
+        for node in list(self._stalled):
+            await self.resume_syncs(node)
         if self._down:
             await self.start(self._down, 0.0)
         starts = self._starts
@@ -83,11 +85,6 @@ class Outages:
     async def _start(self, nodes: Sequence[str]) -> None:
         await self._cluster.start_nodes(nodes)
         self._in_force.hear(nodes, "down")
-
-    async def _mend_disk(self, node: str) -> None:
-        if node in self._slow:
-            self._slow.remove(node)
-            await cast(CanHarmFiles, self._cluster).mend_disk(node)
 
     def _confirm(self, complaints: Sequence[str]) -> None:
         if complaints:

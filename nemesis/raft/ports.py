@@ -50,6 +50,12 @@ class CanSteerRaft(CanKill, CanPause, Protocol):
     @property
     def raft_links(self) -> RaftLinks: ...
 
+    async def stall_syncs(self, node: str) -> None:
+        """Keep the node's next sync from ending. This needs the capability "disk"."""
+
+    async def resume_syncs(self, node: str) -> None:
+        """Undo `stall_syncs`."""
+
 
 class ScenarioClients(Protocol):
     """The clients of a run, as a scenario uses them. The history records their operations like any others."""
@@ -57,7 +63,7 @@ class ScenarioClients(Protocol):
     async def take_over(self, nodes: Sequence[str]) -> None:
         """Stop the run's load, so that the logs grow only by the scenario's writes at these nodes."""
 
-    async def hand_back(self) -> None:
+    def hand_back(self) -> None:
         """Let the load go on. This is idempotent."""
 
     async def write(self, node: str) -> bool:

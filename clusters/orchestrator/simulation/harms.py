@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 SEEN_WITHIN_S = 2.0
 POLL_S = 0.025
+# A simulated sync cannot wait for a scenario. So a stalled one takes this many times as long as usual.
+STALLED_SYNC_FACTOR = 150
 
 
 @dataclass(slots=True)
@@ -206,6 +208,12 @@ class Harms:
         disk.slow_syncs = 0
         self._count_healthy()
         return {node: {"slow_syncs": 0}}
+
+    async def stall_syncs(self, node: str) -> None:
+        await self.slow_disk(node, STALLED_SYNC_FACTOR)
+
+    async def resume_syncs(self, node: str) -> None:
+        await self.mend_disk(node)
 
     async def fail_sync(self, node: str) -> ProcessReports:
         """Make the next sync fail, which ends the node. Return when it has ended, or after 2 s."""

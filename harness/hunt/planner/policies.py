@@ -24,6 +24,7 @@ from crosswind.harness.hunt.planner.opening import (
     restart_mix,
 )
 from crosswind.harness.hunt.planner.pairs import pairs_mix
+from crosswind.harness.hunt.planner.scenarios import scenarios_mix
 from crosswind.harness.hunt.planner.shapes import (
     keys_are_due,
 )
@@ -203,6 +204,7 @@ def _run_counts(tally: Tally) -> dict[str, int]:
 POLICIES = (
     Policy(_may_open, (partitions_mix,), varies_load=False),
     Policy(_is_turn_of_kills, (kills_mix,), varies_load=False),
+    Policy(_may_open, (scenarios_mix,), varies_load=False),
     Policy(_is_turn_of_five_nodes, (five_nodes_mix,), varies_load=False),
     Policy(_is_turn_of_shut_out_workloads, (shut_out_mix,), varies_load=False),
     Policy(_has_time_for_one_node, (restart_mix,), varies_load=False),

@@ -18,7 +18,7 @@ SCENARIOS = (
     Scenario.of(votes.late_vote),
     Scenario.of(logs.shorter_log),
     Scenario.of(logs.older_log),
-    Scenario.of(logs.figure_8),
+    Scenario.of(logs.figure_eight),
     Scenario.of(logs.follower_loses_power, "power-off"),
     Scenario.of(logs.late_append),
     Scenario.of(logs.deposed_append),

@@ -72,7 +72,7 @@ async def new_leader_read(raft: RaftCluster) -> None:
     raft.read(successor)
     # The voter lacks the write. So its first replies confirm the leader, but commit nothing.
     raft.connect(successor, voter)
-    raft.hold("append-reply", sender=voter, where=lambda reply: reply.reaches(raft.last_index + 1))
+    raft.hold("append-reply", sender=voter, where=raft.has_new_entry)
     await raft.wait_for_clients()
 
 

@@ -42,6 +42,9 @@ async def older_log(raft: RaftCluster) -> None:
     candidate = raft.leader
     await strand_entries(raft, STRANDED_ENTRIES)
     elected = await replace_leader(raft)
+    # A refused pre-vote need not tell the candidate the new term. A heartbeat does, and changes no log.
+    raft.release("append", sender=elected.leader, to=candidate, where=lambda append: not has_entries(append))
+    await raft.watch_for("append-reply", sender=candidate)
     raft.isolate(elected.leader)
     await raft.depose(candidate)
 
@@ -50,7 +53,7 @@ async def older_log(raft: RaftCluster) -> None:
     raft.require("the old leader has the longer log", is_longer)
 
 
-async def figure_8(raft: RaftCluster) -> None:
+async def figure_eight(raft: RaftCluster) -> None:
     """Let a leader replicate an entry of an earlier term, which a rival can still replace (the paper's figure 8).
 
     If the leader commits it by counting replicas, a committed entry is lost.
@@ -99,16 +102,14 @@ async def follower_loses_power(raft: RaftCluster) -> None:
     If it answers before its sync has ended, the next leader lacks the entry.
     """
     follower, other = raft.followers
-
-    def acknowledges_entry(reply: Sent) -> bool:
-        return reply.reaches(raft.last_index + 1)
-
     raft.cut("append", "snapshot", to=other)
     raft.cut(*CANDIDACY)
-    raft.hold("append-reply", sender=follower, where=acknowledges_entry)
-    await raft.slow_disk(follower)
+    raft.hold("append-reply", sender=follower, where=raft.has_new_entry)
+    await raft.stall_syncs(follower)
     raft.write(raft.leader)
-    ack = await raft.expect("one follower acknowledges an entry", "append-reply", where=acknowledges_entry)
+    if not await raft.watch_for("append-reply", where=raft.has_new_entry, moments=0.5):
+        await raft.resume_syncs(follower)
+    ack = await raft.expect("one follower acknowledges an entry", "append-reply", where=raft.has_new_entry)
     raft.cut(to=follower)
     await raft.crash(follower)
 
@@ -126,9 +127,9 @@ async def late_append(raft: RaftCluster) -> None:
     If the follower cuts its log off after the request's entries, it loses entries that it has acknowledged.
     """
     follower, other = raft.followers
-    raft.hold("append", to=follower, where=has_entries)
+    raft.hold("append", to=follower, where=raft.has_new_entry)
     raft.write(raft.leader)
-    old = await raft.expect("the leader sends an entry", "append", to=follower, where=has_entries)
+    old = await raft.expect("the leader sends an entry", "append", to=follower, where=raft.has_new_entry)
     raft.overtake(old)
 
     def is_later(sent: Sent) -> bool:
@@ -155,12 +156,12 @@ async def deposed_append(raft: RaftCluster) -> None:
 
     If the followers do not compare the terms, they replace committed entries.
     """
-    raft.hold("append", sender=raft.leader, where=has_entries)
+    raft.hold("append", sender=raft.leader, where=raft.has_new_entry)
     raft.write(raft.leader)
     old_appends = {}
     for follower in raft.followers:
         old_appends[follower] = await raft.expect(
-            "the leader sends an entry", "append", to=follower, where=has_entries
+            "the leader sends an entry", "append", to=follower, where=raft.has_new_entry
         )
         # The leader would give up on a connection that stays silent for a whole election.
         raft.overtake(old_appends[follower])
@@ -179,14 +180,10 @@ async def leads_again(raft: RaftCluster) -> None:
     If the leader takes it for a reply to its current entries, it commits what only it has.
     """
     follower, voter = raft.followers
-
-    def acknowledges_entry(reply: Sent) -> bool:
-        return reply.reaches(raft.last_index + 1)
-
     raft.cut("append", "snapshot", to=voter)
-    raft.hold("append-reply", sender=follower, where=acknowledges_entry)
+    raft.hold("append-reply", sender=follower, where=raft.has_new_entry)
     raft.write(raft.leader)
-    ack = await raft.expect("a follower acknowledges an entry", "append-reply", where=acknowledges_entry)
+    ack = await raft.expect("a follower acknowledges an entry", "append-reply", where=raft.has_new_entry)
 
     elected = await raft.elect(raft.leader, by=voter)
     raft.write(raft.leader)
@@ -217,9 +214,7 @@ async def late_snapshot(raft: RaftCluster) -> None:
     raft.hold("snapshot", to=follower)
 
     def has_caught_up(reply: Sent) -> bool:
-        return (
-            reply.kind == "append-reply" and reply.sender == follower and reply.reaches(raft.last_index + 1)
-        )
+        return reply.kind == "append-reply" and reply.sender == follower and raft.has_new_entry(reply)
 
     step = "the leader sends a snapshot"
     old = await raft.expect(step, where=lambda sent: sent.kind == "snapshot" or has_caught_up(sent))

@@ -9,11 +9,14 @@ from crosswind.nemesis.raft.traffic import Sent
 async def strand_entries(raft: RaftCluster, count: int) -> Sent:
     """Let the leader append entries that reach no follower, and isolate it. Return its first try to send them."""
     # Heartbeats still pass, because some leaders send nothing more to a follower until it has answered.
-    raft.cut("append", sender=raft.leader, where=has_entries)
+    raft.cut("append", sender=raft.leader, where=raft.has_new_entry)
     for _ in range(count):
         raft.write(raft.leader)
     append = await raft.expect(
-        "the leader has an entry that no follower gets", "append", sender=raft.leader, where=has_entries
+        "the leader has an entry that no follower gets",
+        "append",
+        sender=raft.leader,
+        where=raft.has_new_entry,
     )
     raft.isolate(raft.leader)
     return append

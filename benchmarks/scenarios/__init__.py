@@ -1,0 +1,1 @@
+"""Measures how often Raft's scenarios show the bugs that they are written for."""

@@ -1,0 +1,145 @@
+"""Plants one bug for each scenario in a copy of the tutorial's store (examples/raft), after fixing its own bug."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+STORE = Path(__file__).parents[2] / "examples" / "raft"
+
+
+class Edit(NamedTuple):
+    file: str
+    before: str
+    after: str
+
+
+class Bug(NamedTuple):
+    """A bug, with the scenario that shows it.
+
+    twin: the edits that make the bug possible, but are correct by themselves
+    """
+
+    scenario: str
+    summary: str
+    edits: Sequence[Edit]
+    twin: Sequence[Edit] = ()
+
+
+_COMMIT = "\tr.commit(min(request.LeaderCommit, index))\n"
+_FIX = Edit("raft.go", _COMMIT, f"\tr.save()\n{_COMMIT}")
+_SAVED_VOTE = "\tr.votedFor = request.CandidateId\n\tr.save()\n"
+_UP_TO_DATE = """request.LastLogTerm > r.lastTerm() ||
+		request.LastLogTerm == r.lastTerm() && request.LastLogIndex >= r.lastIndex()"""
+_HEARS_LEADER = "\tr.postponeElection()\n\tindex :="
+_OLD_LEADER = "\tif request.Term < r.term {\n\t\treturn &pb.AppendReply{Term: r.term}, nil\n\t}\n"
+_SAVE = "// save returns"
+_WRITE = """func (s *State) write() {
+	must(json.NewEncoder(s.file).Encode(record{s.term, s.votedFor, s.saved, s.log[s.saved:]}))
+	s.saved = s.lastIndex() + 1
+}
+
+"""
+_WITH_WRITE = Edit("state.go", _SAVE, _WRITE + _SAVE)
+_PROPOSE = "\ts.waiting[s.raft.propose(entry)] = done\n"
+_LOCAL_READ = """	if entry.Method == http.MethodGet && s.raft.log[s.raft.commitIndex].Term == s.raft.term {
+		defer s.raft.Unlock()
+		io.WriteString(w, s.values[entry.Key])
+		return
+	}
+"""
+_ADVANCE = "\tp.nextIndex = p.matchIndex + 1\n"
+_MATCHES_ALL = "\tif request.Term != r.term {\n\t\tp.matchIndex = r.lastIndex()\n\t}\n"
+_WITHOUT_NO_OP = Edit("raft.go", "\tr.propose(&pb.Entry{})\n", "")
+# With these, a reply can still come after the next election.
+_PATIENT_CALLS = Edit(
+    "raft.go", "context.Background(), electionTimeout)", "context.Background(), 5*time.Second)"
+)
+
+BUGS = (
+    Bug(
+        "voter-restarts",
+        "a vote is not saved",
+        [Edit("raft.go", _SAVED_VOTE, "\tr.votedFor = request.CandidateId\n")],
+    ),
+    Bug(
+        "voter-loses-power",
+        "a vote is written, but not synced",
+        [_WITH_WRITE, Edit("raft.go", _SAVED_VOTE, _SAVED_VOTE.replace("save", "write"))],
+    ),
+    Bug(
+        "voter-hears-leader",
+        "AppendEntries clears the vote",
+        [Edit("raft.go", _HEARS_LEADER, f'\tr.votedFor = ""\n{_HEARS_LEADER}')],
+    ),
+    Bug(
+        "late-vote",
+        "a vote of an earlier term is counted",
+        [Edit("raft.go", "reply.VoteGranted && r.term == request.Term", "reply.VoteGranted")],
+        twin=[_PATIENT_CALLS],
+    ),
+    Bug(
+        "shorter-log",
+        "a voter compares only the last terms",
+        [Edit("raft.go", _UP_TO_DATE, "request.LastLogTerm >= r.lastTerm()")],
+    ),
+    Bug(
+        "older-log",
+        "a voter compares only the lengths",
+        [Edit("raft.go", _UP_TO_DATE, "request.LastLogIndex >= r.lastIndex()")],
+    ),
+    Bug(
+        "figure-eight",
+        "an entry of an earlier term is committed by counting",
+        [Edit("raft.go", " && r.log[p.matchIndex].Term == r.term", "")],
+        twin=[_WITHOUT_NO_OP],
+    ),
+    Bug(
+        "follower-loses-power",
+        "a follower acknowledges before its sync",
+        [_WITH_WRITE, Edit("raft.go", _FIX.after, f"\tr.write()\n\tgo r.file.Sync()\n{_COMMIT}")],
+    ),
+    Bug(
+        "late-append",
+        "a follower truncates its log after every request's entries",
+        [Edit("raft.go", _FIX.after, f"\tr.truncate(index + 1)\n{_FIX.after}")],
+    ),
+    Bug("deposed-append", "a follower obeys a leader of an earlier term", [Edit("raft.go", _OLD_LEADER, "")]),
+    Bug(
+        "leads-again",
+        "a reply of an earlier term counts for all entries",
+        [
+            Edit("raft.go", "if r.term != request.Term {", "if !r.isLeader {"),
+            Edit("raft.go", _ADVANCE, _MATCHES_ALL + _ADVANCE),
+        ],
+        twin=[_PATIENT_CALLS],
+    ),
+    Bug(
+        "deposed-read",
+        "a leader reads without a majority",
+        [Edit("main.go", _PROPOSE, _LOCAL_READ + _PROPOSE)],
+    ),
+    Bug(
+        "replaced-entry",
+        "a leader answers for any entry at its client's index",
+        [Edit("main.go", "applied.term != entry.Term", "false")],
+    ),
+)
+
+
+def build(folder: Path, edits: Sequence[Edit]) -> Path:
+    """Build the fixed store with these edits in a new folder, and return the file of its class."""
+    shutil.copytree(STORE, folder, ignore=shutil.ignore_patterns("reports", "minikv", "__pycache__"))
+    for edit in (_FIX, *edits):
+        source = (folder / edit.file).read_text()
+        if edit.before not in source:
+            raise ValueError(
+                f"{edit.file} no longer has {edit.before!r}; update benchmarks/scenarios/bugs.py"
+            )
+        (folder / edit.file).write_text(source.replace(edit.before, edit.after))
+    # Without its folder's path, the compiler can use its cache for each copy.
+    subprocess.run(["go", "build", "-trimpath"], cwd=folder, check=True)
+    return folder / "minikv.py"

@@ -1,0 +1,52 @@
+"""Plans the runs that play Raft's scenarios. They come early, because no random fault is likely to do what they do."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from crosswind.harness.hunt.planner.costs import SHORTEST_S, floor_to_tenths
+from crosswind.harness.hunt.planner.tally import Candidate, Tally
+from crosswind.harness.hunt.planner.workloads import choose_workloads
+from crosswind.nemesis import does_of
+from crosswind.nemesis.raft.fault import INTERVAL_S
+from crosswind.reports.hunt.journal import Mix
+
+# A run is judged only at its end, and its first violation hides later ones. But each run also costs a start.
+SCENARIOS_PER_RUN = 7
+# Raft's log is compared with the answers of these workloads, and a scenario can read exactly what it wrote.
+_WORKLOADS = ("append", "register")
+# The load rests during a scenario, so more of it would only make the logs longer. (operations a second, clients)
+_LOAD = (60.0, 6)
+
+
+def scenarios_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
+    """Return a run of scenarios that have not had a turn, or None if there is no such scenario."""
+    due = [
+        (fault, nodes)
+        for fault, nodes in candidates
+        if does_of(fault).is_scenario and tally.is_due(fault) and not tally.runs_without_effect[fault]
+    ]
+    if not due or max_s < SHORTEST_S:
+        return None
+
+    # Those that need disks get a run of their own, so that a system that cannot use ours still gets the others.
+    rng.shuffle(due)
+    with_disks = [candidate for candidate in due if tally.space.alone[candidate].needs_disks]
+    without_disks = [candidate for candidate in due if candidate not in with_disks]
+    chosen = (without_disks or with_disks)[:SCENARIOS_PER_RUN]
+    faults = tuple(fault for fault, _ in chosen)
+    _, nodes = chosen[0]
+
+    wanted_s = len(faults) * INTERVAL_S * tally.space.system.pace
+    rate, clients = _LOAD
+    return Mix(
+        workload=choose_workloads(tally, rng, faults, nodes, max_workloads=1, preferred=_WORKLOADS),
+        nemeses=faults,
+        nodes=nodes,
+        seed=rng.randrange(1, 1_000_000),
+        time_limit_s=floor_to_tenths(min(max(wanted_s, SHORTEST_S), max_s)),
+        rate=rate,
+        concurrency=clients,
+        back_to_back=True,
+    )
