@@ -74,6 +74,7 @@ nav:
       - docs/database/real-server.md
       - docs/database/hunt.md
       - docs/database/raft.md
+      - docs/database/raft-scenarios.md
       - docs/database/extending.md
       - docs/database/sql.md
       - docs/database/other-languages.md

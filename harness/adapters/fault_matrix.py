@@ -10,6 +10,7 @@ from crosswind.clusters.user.backends.running import FAULTS
 from crosswind.harness.adapters import orchestrator
 from crosswind.harness.adapters.system import CLUSTERS as OF_USERS
 from crosswind.harness.adapters.system import supported
+from crosswind.nemesis import does_of
 
 # {backend: its cluster class}. A backend is named by the attribute of a user's class that says where its nodes come
 # from, or by the orchestrator's --cluster.
@@ -46,6 +47,9 @@ class Most(Led, metaclass=_HasAll):
 
 
 def faults(way: str, system: type[Any] = Most) -> list[str]:
-    """Return the nemeses that a backend supports, except "none". system: the user's class to assume"""
+    """Return the nemeses that a backend supports, except "none" and the scenarios, which only a Raft can play.
+
+    system: the user's class to assume
+    """
     names = orchestrator.supported(way) if way in CLUSTERS else supported(WAYS[way], system)
-    return [name for name in names if name != "none"]
+    return [name for name in names if name != "none" and not does_of(name).is_scenario]

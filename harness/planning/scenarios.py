@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from functools import cache
 
-from crosswind.clusters.disks.disk import check as check_disks
+from crosswind.clusters.disks.of_nodes import HasDisks
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.errors import PlanError
 from crosswind.nemesis.does import declared
@@ -39,10 +38,9 @@ def check_voters(faults: Iterable[Nemesis], voter_count: int) -> None:
             )
 
 
-@cache
 def _problem_with_disks() -> str | None:
     try:
-        check_disks()
+        HasDisks.check_disks()
     except ClusterError as error:
         return str(error)
     return None

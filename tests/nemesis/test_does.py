@@ -76,7 +76,8 @@ def test_the_table_for_earlier_runs_agrees_with_the_declarations():
     for name in known:
         then = released(name)
         now = vars(declared(NEMESES[name]))
-        assert then | {"harms": set(then["harms"])} == {field: now[field] for field in Declared._fields}, name
+        stored = Declared._field_defaults | then | {"harms": set(then["harms"])}
+        assert stored == {field: now[field] for field in Declared._fields}, name
     assert set(having("deposes")) & set(known) == {"partition", "pause", "kill", "stop", "cloud"}
 
 

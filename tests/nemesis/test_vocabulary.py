@@ -26,6 +26,7 @@ ENTRIES: list[tuple[str, Any, Any]] = [
 SHARED_FILES = {
     "MembershipInPartition": "membership",
     "PacketNemesis": "packets",
+    "Scenarios": "fault",
     "ServiceNemesis": "services",
 }
 

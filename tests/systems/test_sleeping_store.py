@@ -152,7 +152,8 @@ def silencing():
     for name, fault in NEMESES.items():
         does = declared(fault)
         is_for_users = fault.on == "nodes" and "services" not in does.harms and "trigger" not in fault.needs
-        if is_for_users and {"processes", "unknown"} & does.harms:
+        # These nodes have no Raft, so they cannot play a scenario.
+        if is_for_users and not does.is_scenario and {"processes", "unknown"} & does.harms:
             yield pytest.param(
                 name, marks=pytest.mark.slow if name in ("kill", "rotate") else pytest.mark.long
             )

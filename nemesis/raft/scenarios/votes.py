@@ -90,16 +90,18 @@ async def late_vote(raft: RaftCluster) -> None:
 
     If the candidate counts it, it leads a term in which nobody has voted for it.
     """
-    raft.cut("append", "snapshot")
-    raft.cut("vote", to=raft.leader)
-    raft.cut(*CANDIDACY, sender=raft.leader)
-    raft.hold("vote-reply", where=is_granted)
-    vote = await raft.expect("a follower votes for the other", "vote-reply", where=is_granted)
-    candidate = vote.receiver
+    # The old leader is the candidate, because no node refuses its log. Both others get its pre-votes, since the
+    # voter's later replies wait behind the vote.
+    candidate = raft.leader
+    voter, _ = raft.followers
+    await raft.depose(candidate)
+    raft.release("pre-vote", sender=candidate)
+    raft.release("vote", sender=candidate, to=voter)
+    raft.release(*BALLOTS, to=candidate)
+    raft.hold("vote-reply", to=candidate, where=is_granted)
+    vote = await raft.expect("the voter grants its vote", "vote-reply", to=candidate, where=is_granted)
 
-    # Only the old leader can still grant it a pre-vote, since the voter's replies wait behind the vote.
-    raft.cut(*CANDIDACY)
-    raft.release("pre-vote", sender=candidate, to=raft.leader)
+    raft.cut("vote")
     request = await raft.expect(
         "the candidate stands again", "vote", sender=candidate, where=lambda request: request.term > vote.term
     )

@@ -1,0 +1,80 @@
+"""Each scenario shows its bug in a store of real processes, and passes the same store without that bug."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+import crosswind
+from benchmarks.raft_store.__main__ import build as build_hashicorp
+from benchmarks.raft_store.recorded import RecordedStore
+from benchmarks.scenarios.bugs import BUGS, build
+from crosswind.checkers.verdict import Validity
+from crosswind.harness.errors import PlanError
+from crosswind.harness.planning.plan import Plan
+from crosswind.harness.run import run_plan
+from crosswind.nemesis.raft.scenarios import SCENARIOS
+from crosswind.system.loading import word_of
+from tests.required import lacking
+from tests.systems.stores.described import Quorum
+
+# {scenario: a bug of the orchestrator that it shows}, for what the tutorial's store does not have: snapshots, and
+# reads that bypass the log.
+MUTANTS = {"late-snapshot": "old-snapshot", "late-ack": "old-answers", "new-leader-read": "early-read"}
+# A scenario that misses a step begins again, but a busy machine can spoil all its attempts.
+SEEDS = (1, 2, 3)
+
+
+@pytest.fixture
+def go(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    if not shutil.which("go"):
+        lacking("go", "Go", "go is not on the PATH")
+
+
+def expect_violation(system, scenario, workload="register", **options):
+    settings = {"system": system, "time_limit_s": 3, "rate": 30, **options}
+    plans = (Plan(workload, (f"raft-{scenario}",), seed, **settings) for seed in SEEDS)
+    assert any(run_plan(plan, Path("runs")).validity is Validity.NO for plan in plans)
+
+
+def test_each_scenario_has_a_bug():
+    assert {bug.scenario for bug in BUGS} | set(MUTANTS) == {scenario.name for scenario in SCENARIOS}
+
+
+def test_a_class_without_raft_is_told_what_to_add():
+    with pytest.raises(PlanError, match=r"add `raft = crosswind.Raft\(\)`"):
+        Plan("set", ("raft",), 1, system=word_of(Quorum))
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.scenario)
+def test_the_bug_is_found_and_its_twin_passes(bug, tmp_path):
+    twin = build(tmp_path / "twin", bug.twin)
+    crosswind.run(str(twin), nemesis=f"raft-{bug.scenario}", seed=1, time_limit_s=5, rate=30)
+    expect_violation(str(build(tmp_path / "broken", [*bug.twin, *bug.edits])), bug.scenario)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go", "hosts")
+def test_on_hosts(tmp_path):
+    bug = next(bug for bug in BUGS if bug.scenario == "late-append")
+    expect_violation(str(build(tmp_path / "broken", bug.edits)), bug.scenario, network="hosts")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("scenario", MUTANTS)
+def test_the_orchestrators_bug_is_found(scenario, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    expect_violation(
+        "orchestrator", scenario, workload="append", mutant=MUTANTS[scenario], snapshot_entries=40
+    )
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+def test_hashicorps_library_passes_them_all():
+    build_hashicorp()
+    result = crosswind.run(RecordedStore, nemesis="raft", seed=1, network="proxies")
+    assert {step.target for step in result.schedule} == {scenario.name for scenario in SCENARIOS}
