@@ -86,18 +86,9 @@ def _enter_choices(
         # A hunt cannot pass without a case that the user named, unless a known finding has ended that case's runs.
         if space.is_asked(case) and "excluded" not in endings:
             account.leave_out(unit, case, f"asked for, but {reason}", Effect.UNKNOWN)
-        elif _is_ruled_out(case, outcomes):
-            account.leave_out(unit, case, "the system did not go along with a step of it", Effect.NONE)
         else:
             effect = Effect.NONE if space.why_needless(case) else Effect.INCOMPLETE
             account.leave_out(unit, case, reason, effect)
-
-
-def _is_ruled_out(case: str, outcomes: Sequence[Outcome]) -> bool:
-    """Return whether a scenario has had its turn, and has always missed a step. A correct Raft may cause that."""
-    has_missed = any(case in outcome.unproven and not outcome.stall_s for outcome in outcomes)
-    was_played = any(case in outcome.effective for outcome in outcomes)
-    return does_of(case).is_scenario and has_missed and not was_played
 
 
 def _why_untried(unit: str, case: str, endings: Set[str], outcomes: Sequence[Outcome]) -> str:
@@ -112,6 +103,8 @@ def _why_untried(unit: str, case: str, endings: Set[str], outcomes: Sequence[Out
         return "took effect only in runs that neither passed nor failed"
     if all(_had_no_turn(outcome, case) for outcome in outcomes if case in outcome.attempt.mix.nemeses):
         return "its runs ended before its turn"
+    if does_of(case).is_scenario:
+        return "it did not reach one of its steps, which a correct Raft may cause"
     return "no effect in a run that passed or failed"
 
 

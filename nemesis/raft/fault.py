@@ -107,21 +107,24 @@ class Scenarios(BaseNemesis):
         last_attempt_s = loop.time() + RETRIES_WITHIN_TIMEOUTS * timeout_s
 
         attempt = 0
+        restarts: list[Facts] = []
         while True:
+            outages = Outages(cluster, step.number)
             raft = RaftCluster(
                 cluster.raft_links,
                 active_faults.clients,
-                Outages(cluster, step.number),
+                outages,
                 crash=scenario.crash,
                 timeout_s=timeout_s,
                 attempt=attempt,
             )
             miss = await _play(scenario, raft, step.options["pick"])
+            restarts += outages.restarts
             may_retry = miss is not None and miss.is_chance and loop.time() < last_attempt_s
             if not (may_retry and await serving(active_faults.succeeded, timeout_s)):
                 break
             attempt += 1
-        evidence = _evidence(raft, miss)
+        evidence = _evidence(raft, miss, restarts)
         active_faults.injected[step.number] = evidence
         return evidence
 
@@ -166,8 +169,12 @@ async def _play(scenario: Scenario, raft: RaftCluster, pick: float) -> NotReache
     return None
 
 
-def _evidence(raft: RaftCluster, miss: NotReached | None) -> Evidence:
-    facts: Facts = {"attempts": raft.attempt + 1, "steps": list(map(_step_facts, raft.reached))}
+def _evidence(raft: RaftCluster, miss: NotReached | None, restarts: list[Facts]) -> Evidence:
+    facts: Facts = {
+        "attempts": raft.attempt + 1,
+        "steps": list(map(_step_facts, raft.reached)),
+        "restarts": restarts,
+    }
     if miss is not None:
         facts["not_reached"] = str(miss)
         return Evidence(False, raft.nodes, f"did not reach the step: {miss}", facts)

@@ -8,7 +8,7 @@ from typing import cast
 
 from crosswind.nemesis.evidence import not_gone, not_stopped
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanLosePower
+from crosswind.nemesis.nemesis import CanLosePower, Facts
 from crosswind.nemesis.raft.ports import CanSteerRaft
 from crosswind.nemesis.raft.scenario import Crash, NotReached
 
@@ -16,21 +16,23 @@ from crosswind.nemesis.raft.scenario import Crash, NotReached
 class Outages:
     """Ends, pauses and restores nodes for one step of a schedule.
 
-    count: how often a node was ended or paused
+    count:    how often a node was ended or paused
+    restarts: {"node", "time_ns", "after": how it was ended} for each start of a node
     """
 
     def __init__(self, cluster: CanSteerRaft, step_number: int) -> None:
         self.count = 0
+        self.restarts: list[Facts] = []
         self._cluster = cluster
         self._step_number = step_number
         self._in_force = in_force(cluster)
-        self._down: list[str] = []
+        self._down: dict[str, Crash] = {}
         self._paused: list[str] = []
         self._stalled: list[str] = []
         self._starts: list[asyncio.Task[object]] = []
 
     async def crash(self, node: str, how: Crash) -> None:
-        self._down.append(node)
+        self._down[node] = how
         self._in_force.silence([node], "down")
         if how == "power-off" and "power" in self._cluster.capabilities:
             reports = await cast(CanLosePower, self._cluster).cut_power([node], None)
@@ -65,7 +67,9 @@ class Outages:
 
         A node may be ready only once it has heard a leader. So the start goes on in the background, until `restore`.
         """
-        self._down = [node for node in self._down if node not in nodes]
+        for node in nodes:
+            if how := self._down.pop(node, None):
+                self.restarts.append({"node": node, "time_ns": self._in_force.now_ns(), "after": how})
         self._record_span()
         self._starts.append(asyncio.create_task(self._start(nodes)))
         await asyncio.wait(self._starts[-1:], timeout=timeout_s)
@@ -77,7 +81,7 @@ class Outages:
         for node in list(self._stalled):
             await self.resume_syncs(node)
         if self._down:
-            await self.start(self._down, 0.0)
+            await self.start(list(self._down), 0.0)
         starts = self._starts
         self._starts = []
         await asyncio.gather(*starts)
@@ -95,6 +99,6 @@ class Outages:
     def _record_span(self) -> None:
         """Record which nodes cannot serve from now on. The run is vacuous if one of them does."""
         self._in_force.end_span(self._step_number)
-        if silent_nodes := self._down + self._paused:
+        if silent_nodes := [*self._down, *self._paused]:
             state = "paused" if self._paused else "dead"
             self._in_force.begin_span(self._step_number, silent_nodes, state)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
+from crosswind.checkers.history import FaultWindow
 from crosswind.checkers.raft.messages.proof import messages_of
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
@@ -78,6 +79,9 @@ def _fault_events(measured: Measured, since_ns: int) -> Iterator[tuple[int, tupl
     for fault in measured.faults:
         if fault_end_ns(measured, fault) < since_ns:
             continue
+        if fault.does.is_scenario:
+            yield from _scenario_events(fault, since_ns)
+            continue
         yield fault.inject_ns, fault.nodes, f"fault: {fault.nemesis}"
         if fault.heal_ns is not None:
             ended_nodes = tuple(node for node in fault.nodes if state_of(fault, node) == "down")
@@ -87,3 +91,10 @@ def _fault_events(measured: Measured, since_ns: int) -> Iterator[tuple[int, tupl
     for node_exit in (*facts.get("exits", ()), *facts.get("restarts", ())):
         if node_exit["time_ns"] >= since_ns:
             yield node_exit["time_ns"], (node_exit["node"],), "the process ends"
+
+
+def _scenario_events(fault: FaultWindow, since_ns: int) -> Iterator[tuple[int, tuple[str, ...], str]]:
+    yield fault.inject_ns, (), f"scenario: {fault.target}"
+    for restart in fault.evidence.get("restarts", ()):
+        if restart["time_ns"] >= since_ns:
+            yield restart["time_ns"], (restart["node"],), f"restart after {restart['after']}"

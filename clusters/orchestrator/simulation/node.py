@@ -16,6 +16,7 @@ from crosswind.clusters.orchestrator.simulation.disk import SimDisk
 from crosswind.clusters.orchestrator.simulation.draws import Draws
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.simulation.network import Network
+from crosswind.clusters.orchestrator.simulation.raft_links import SimRaftLinks
 from crosswind.clusters.orchestrator.simulation.watching import Watching
 from crosswind.system.orchestrator.control_plane.job_requests import JobRequests
 from crosswind.system.orchestrator.control_plane.registry import Registry
@@ -81,6 +82,7 @@ class World(Protocol):
 
     loop: VirtualLoop
     network: Network
+    raft_links: SimRaftLinks
     watching: Watching | None
     keeps_events: bool
     nodes: tuple[str, ...]
