@@ -19,6 +19,8 @@ _MAX_DEPTH = 2
 # A larger dict holds the user's data, such as the keys of a snapshot.
 _MAX_NESTED_FIELDS = 16
 _MAX_LISTED_CALLS = 8
+# Each request of Raft has a term, and the index and the term of an entry.
+_MIN_NUMBERS = 3
 _OUTCOMES = {
     "RequestVoteReply": "vote_granted",
     "PreVoteReply": "vote_granted",
@@ -58,6 +60,7 @@ class FieldMapping:
     """The mapping of one system. It grows with each new shape of message.
 
     membership_call: the first call whose name suggests that it changes the members, or ""
+    unknown_call:    the first call that has as many numbers as one of Raft's, but none under a name that is known
     """
 
     def __init__(self, raft: Raft) -> None:
@@ -68,6 +71,7 @@ class FieldMapping:
         self._other_calls: dict[str, str] = {}
         self._spare_entry_fields: list[str] = []
         self.membership_call = ""
+        self.unknown_call: str | None = None
 
     @property
     def unread_field(self) -> str:
@@ -95,6 +99,14 @@ class FieldMapping:
     def ignores(self, name: str) -> bool:
         return name in self._raft.calls and self._raft.calls[name] is None
 
+    def remedy_for_unknown_call(self) -> str:
+        """Return what to write if `unknown_call` is Raft's."""
+        call = self.unknown_call or ""
+        return (
+            f"if {call or 'such a call'} is Raft's, say which it is, as in {_line('calls', call, 'RequestVote')},"
+            f" and which field has its term, as in {_line('fields', 'YOUR_FIELD', 'term')}"
+        )
+
     def describe(self) -> list[str]:
         """Return the mapping in lines for the user."""
         lines = []
@@ -119,6 +131,8 @@ class FieldMapping:
         if kind is None:
             if vocabulary.MEMBERSHIP.search(plain(name)) and not self.ignores(name):
                 self.membership_call = self.membership_call or name
+            if self.unknown_call is None and list(shape.values()).count(int) >= _MIN_NUMBERS:
+                self.unknown_call = name
             if len(self._other_calls) < _MAX_LISTED_CALLS:
                 self._other_calls.setdefault(name, _show(name, shape))
             return None

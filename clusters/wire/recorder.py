@@ -69,12 +69,16 @@ class RaftRecorder:
         await self.catch_up()
 
     def check(self, *, expects_messages: bool) -> None:
-        """Raise ClusterError if the mapping is unclear, or if messages are overdue and traffic was unreadable."""
+        """Raise ClusterError if the mapping is unclear, or if messages are overdue and traffic was not understood."""
         transcript = self.transcript
         if transcript.refusal:
             raise ClusterError(f"Raft: {transcript.refusal}")
-        if expects_messages and transcript.gaps and not transcript.message_count:
+        if not expects_messages or transcript.message_count:
+            return
+        if transcript.gaps:
             raise ClusterError(f"Raft: {self.summary()}")
+        if transcript.mapping.unknown_call is not None:
+            raise ClusterError(f"Raft: {self.summary()}; {transcript.mapping.remedy_for_unknown_call()}")
 
     def summary(self) -> str:
         """Say what has been read, for a user who waits for a leader."""

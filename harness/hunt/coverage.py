@@ -40,6 +40,7 @@ from crosswind.reports.hunt.units import (
 )
 
 NOT_DRAWN = "not drawn yet"
+_STEP_NOT_REACHED = "it did not reach one of its steps, which a correct Raft may cause"
 _UNJUDGED = {
     "unknown": "unknown",
     "vacuous": "vacuous",
@@ -103,9 +104,7 @@ def _why_untried(unit: str, case: str, endings: Set[str], outcomes: Sequence[Out
         return "took effect only in runs that neither passed nor failed"
     if all(_had_no_turn(outcome, case) for outcome in outcomes if case in outcome.attempt.mix.nemeses):
         return "its runs ended before its turn"
-    if does_of(case).is_scenario:
-        return "it did not reach one of its steps, which a correct Raft may cause"
-    return "no effect in a run that passed or failed"
+    return _STEP_NOT_REACHED if does_of(case).is_scenario else "no effect in a run that passed or failed"
 
 
 def _had_no_turn(outcome: Outcome, fault: str) -> bool:

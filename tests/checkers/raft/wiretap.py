@@ -16,6 +16,8 @@ from dataclasses import dataclass, replace
 from random import Random
 from unittest.mock import patch
 
+from msgspec import structs
+
 from crosswind import _raft_messages as wire
 from crosswind.checkers import OF_RAFT
 from crosswind.checkers.history import History
@@ -23,6 +25,7 @@ from crosswind.checkers.raft.messages.recording import Recording
 from crosswind.checkers.raft.messages.verdicts import by_messages
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.machine.loop import StormError
+from crosswind.clusters.orchestrator.simulation import raft_links
 from crosswind.harness import simulation
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Trial
@@ -109,24 +112,13 @@ class Wiretap:
 
 
 def body_of(message):
-    match message:
-        case raft.RequestVote():
-            return wire.RequestVote(
-                message.term, message.last_log_index, message.last_log_term, message.pre_vote
-            )
-        case raft.RequestVoteReply():
-            return wire.RequestVoteReply(message.term, message.vote_granted, message.pre_vote)
-        case raft.AppendEntries():
-            entries = tuple(
-                wire.Entry(entry.term, entry.digest, entry.index, operation=operation_of(entry))
-                for entry in message.entries
-            )
-            return wire.AppendEntries(
-                message.term, message.prev_log_index, message.prev_log_term, message.leader_commit, entries
-            )
-        case raft.AppendEntriesReply():
-            return wire.AppendEntriesReply(message.term, message.success, message.match_index)
-    return wire.InstallSnapshot(message.term, message.snapshot.index, message.snapshot.term)
+    """Return a message as a recording has it, with the operation of each entry."""
+    body = raft_links.body_of(message)
+    if not isinstance(body, wire.AppendEntries):
+        return body
+    pairs = zip(body.entries, message.entries, strict=True)
+    entries = tuple(structs.replace(recorded, operation=operation_of(entry)) for recorded, entry in pairs)
+    return structs.replace(body, entries=entries)
 
 
 def operation_of(entry):

@@ -1,6 +1,7 @@
 """The mapping, the pairing of replies, and what a transcript adds to each message."""
 
 import asyncio
+import contextlib
 import re
 from ast import literal_eval
 
@@ -41,6 +42,18 @@ def test_an_unclear_mapping_is_refused_with_a_line_that_mends_it(traffic, first)
     mended = Wire(Raft(**{argument: literal_eval(value)})).carry(traffic)
     assert mended.gaps == []
     assert mended.bodies[0] == first
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_refused"), [({"epoch": 2, "length": 5, "last_epoch": 1}, True), ({"node": 2}, False)]
+)
+def test_calls_without_any_known_name_end_the_start_with_the_line_to_write(fields, is_refused, tmp_path):
+    reader = recorder.RaftRecorder(Declaration.of(Raft(), PORTS, Wire), tmp_path)
+    reader.transcript = Wire(Raft()).carry(post("/elect", fields, {})).transcript
+    reader.check(expects_messages=False)
+    refusal = pytest.raises(ClusterError, match=re.escape('calls={"/elect": "RequestVote"}'))
+    with refusal if is_refused else contextlib.nullcontext():
+        reader.check(expects_messages=True)
 
 
 def test_json_may_leave_out_zeros_and_the_mapping_says_so():
