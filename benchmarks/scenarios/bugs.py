@@ -32,6 +32,7 @@ class Bug(NamedTuple):
 _COMMIT = "\tr.commit(min(request.LeaderCommit, index))\n"
 _FIX = Edit("raft.go", _COMMIT, f"\tr.save()\n{_COMMIT}")
 _SAVED_VOTE = "\tr.votedFor = request.CandidateId\n\tr.save()\n"
+_OWN_VOTE = "\tr.votedFor = r.name\n"
 _UP_TO_DATE = """request.LastLogTerm > r.lastTerm() ||
 		request.LastLogTerm == r.lastTerm() && request.LastLogIndex >= r.lastIndex()"""
 _HEARS_LEADER = "\tr.postponeElection()\n\tindex :="
@@ -69,6 +70,12 @@ BUGS = (
         "voter-loses-power",
         "a vote is written, but not synced",
         [_WITH_WRITE, Edit("raft.go", _SAVED_VOTE, _SAVED_VOTE.replace("save", "write"))],
+    ),
+    Bug(
+        "winner-restarts",
+        "a candidate does not save the vote for itself",
+        [Edit("raft.go", f"{_OWN_VOTE}\tr.save()\n", f'\tr.votedFor = ""\n\tr.save()\n{_OWN_VOTE}')],
+        twin=[_WITHOUT_NO_OP],
     ),
     Bug(
         "voter-hears-leader",

@@ -18,11 +18,9 @@ def unplayed_scenarios(history: History, faults: Sequence[FaultWindow]) -> Itera
 
     names_by_reason = defaultdict(list)
     for name, why_left_out in planned.items():
-        if name in played:
-            continue
-        if name in misses:
-            yield f"the scenario {name} does not count: it {misses[name]}"
-        else:
-            names_by_reason[why_left_out or "the run had no turn for them"].append(name)
+        if name not in played:
+            reason = misses.get(name) or f"not played, since {why_left_out or 'the run had no turn for it'}"
+            names_by_reason[reason].append(name)
     for reason, names in names_by_reason.items():
-        yield f"scenarios that were not played, since {reason}: {', '.join(names)}"
+        subject = "the scenario {} does" if len(names) == 1 else "the scenarios {} do"
+        yield f"{subject.format(', '.join(names))} not count: {reason}"

@@ -39,6 +39,7 @@ class RaftRecorder:
         self._path = folder / _FILE
         self._is_full = False
         self._take: Callable[..., Awaitable[Any]] | None = None
+        self._failed_take: Callable[..., Awaitable[Any]] | None = None
         self._following: asyncio.Task[None] | None = None
         self._reading = asyncio.Lock()
 
@@ -67,6 +68,9 @@ class RaftRecorder:
     async def stop_intercepting(self) -> None:
         self.transcript.interception = None
         await self.catch_up()
+        if self._failed_take:
+            # The recording has ended, but only a request without orders makes the proxies pass everything again.
+            await self._failed_take()
 
     def check(self, *, expects_messages: bool) -> None:
         """Raise ClusterError if the mapping is unclear, or if messages are overdue and traffic was not understood."""
@@ -120,6 +124,7 @@ class RaftRecorder:
                     self._store()
                 except Exception as error:
                     # Bytes are missing now, so no later ones can be decoded.
+                    self._failed_take = self._take
                     self._take = None
                     self.transcript.note_gap(self.transcript.until_ns, f"the recording ended early: {error}")
                     if not isinstance(error, ClusterError | OSError):

@@ -43,6 +43,9 @@ class Reached(NamedTuple):
 class RaftCluster:
     """Three Raft nodes, as a scenario steers them.
 
+        raft.isolate(raft.leader)
+        elected = await raft.elect(*raft.followers)
+
     At first all messages pass, and all logs are equal. The run's load rests, so the logs grow only by `write`.
     A method that waits raises NotReached after a timeout, which ends the scenario. Whatever ends it, all messages that
     still wait are delivered, and all nodes run again.
@@ -270,7 +273,8 @@ class RaftCluster:
 
     async def wait_for_clients(self) -> None:
         """Wait a moment for the answers that clients still expect."""
-        await asyncio.wait(self._operations, timeout=self._moment_s)
+        if self._operations:
+            await asyncio.wait(self._operations, timeout=self._moment_s)
 
     # The beginning and the end, for fault.py.
 
@@ -297,20 +301,23 @@ class RaftCluster:
         self._earlier_count = len(self._traffic.sent)
 
     async def end(self) -> None:
-        """Release all messages, nodes and clients. This is idempotent."""
-        operations = self._operations
-        self._operations = []
-        try:
+        """Release all messages, nodes and clients. Each is released even if that fails for the one before it."""
+        async with contextlib.AsyncExitStack() as stack:
+            # These run in reverse order.
+            stack.callback(self._clients.hand_back)
+            stack.push_async_callback(self._end_operations)
+            stack.push_async_callback(self._outages.restore)
             await self._links.stop_intercepting()
-            await self._outages.restore()
-            if operations:
-                await asyncio.wait(operations, timeout=self._timeout_s)
+
+    async def _end_operations(self) -> None:
+        """Wait for the clients' answers, and cancel what remains. Raises an error of a client."""
+        try:
+            if self._operations:
+                await asyncio.wait(self._operations, timeout=self._timeout_s)
         finally:
-            for operation in operations:
+            for operation in self._operations:
                 operation.cancel()
-            outcomes = await asyncio.gather(*operations, return_exceptions=True)
-            self._clients.hand_back()
-        for outcome in outcomes:
+        for outcome in await asyncio.gather(*self._operations, return_exceptions=True):
             if isinstance(outcome, Exception):
                 raise outcome
 

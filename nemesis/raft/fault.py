@@ -97,7 +97,7 @@ class Scenarios(BaseNemesis):
     async def inject(self, cluster: CanSteerRaft, step: Step) -> Evidence:
         """Play the step's scenario to its end. Begin again if it misses a step by chance."""
         if step.target in self.left_out:
-            return Evidence(False, (), f"it was left out: {self.left_out[step.target]}")
+            return Evidence(False, (), f"not played, since {self.left_out[step.target]}")
         active_faults = in_force(cluster)
         assert active_faults.clients is not None, "only a run with a load can play scenarios"
         assert active_faults.succeeded is not None

@@ -75,16 +75,19 @@ class Outages:
         await asyncio.wait(self._starts[-1:], timeout=timeout_s)
 
     async def restore(self) -> None:
-        """Undo all that is left. Raises the error of a node that did not start."""
-        for node in list(self._paused):
-            await self.resume(node)
-        for node in list(self._stalled):
-            await self.resume_syncs(node)
+        """Undo all that is left, even if a part of that fails. Raises the first error."""
+        outcomes = await asyncio.gather(
+            *map(self.resume, list(self._paused)),
+            *map(self.resume_syncs, list(self._stalled)),
+            return_exceptions=True,
+        )
         if self._down:
             await self.start(list(self._down), 0.0)
         starts = self._starts
         self._starts = []
-        await asyncio.gather(*starts)
+        for outcome in [*outcomes, *await asyncio.gather(*starts, return_exceptions=True)]:
+            if isinstance(outcome, Exception):
+                raise outcome
 
     async def _start(self, nodes: Sequence[str]) -> None:
         await self._cluster.start_nodes(nodes)

@@ -23,6 +23,9 @@ _SNAPSHOT_OFFSET = "a log index is taken for a position in the log after a snaps
 _UNCHECKED_PREVIOUS = (
     "AppendEntries does not compare prevLogTerm, or keeps entries that conflict with the leader's"
 )
+_EAGER_TRUNCATION = (
+    "AppendEntries cuts the log although no entry conflicts, so a late request removes newer entries"
+)
 _WRONG_COMPARISON = (
     "RequestVote does not compare the last terms first, and the lengths only if these are equal"
 )
@@ -77,7 +80,7 @@ LESSONS = {
         "5.3",
         (
             "after a restart: entries are not saved and synced before the reply, or not read at the start",
-            "AppendEntries cuts the log although no entry conflicts, so a late request removes newer entries",
+            _EAGER_TRUNCATION,
             "InstallSnapshot drops later entries, or AppendEntries mishandles entries that a snapshot covers",
             "a candidate reports another entry than its last, for example when a snapshot has emptied its log",
         ),
@@ -85,7 +88,12 @@ LESSONS = {
     "vote-for-less": Lesson(
         "A vote goes only to a log that is as up to date as the voter's",
         "5.4.1",
-        (_WRONG_COMPARISON, "the voter has lost entries, or overlooks those in its snapshot"),
+        (
+            _WRONG_COMPARISON,
+            "after a restart of the voter: its entries are not saved and synced before the reply",
+            _EAGER_TRUNCATION,
+            "the voter overlooks the entries in its snapshot",
+        ),
     ),
     "false-claim": Lesson(
         "A candidate tells the truth about its log",
@@ -122,6 +130,7 @@ LESSONS = {
         "5.3",
         (
             "prevLogTerm, or an entry's term, is not read from the log at that index",
+            "AppendEntries does not refuse a request of an earlier term, so an old leader changed this log",
             "a node leads a term again after a restart",
             _SNAPSHOT_OFFSET,
         ),

@@ -14,6 +14,7 @@ from crosswind.nemesis.raft.scenarios import clients, logs, votes
 SCENARIOS = (
     Scenario.of(votes.voter_restarts, "kill"),
     Scenario.of(votes.voter_loses_power, "power-off"),
+    Scenario.of(votes.winner_restarts, "kill"),
     Scenario.of(votes.voter_hears_leader),
     Scenario.of(votes.late_vote),
     Scenario.of(logs.shorter_log),

@@ -43,18 +43,20 @@ async def replaced_entry(raft: RaftCluster) -> None:
 
     If it answers whenever that index is applied, it acknowledges a write that is lost.
     """
-    stranded = await strand_entries(raft, 1)
+    (write,) = await strand_entries(raft, 1)
     elected = await replace_leader(raft)
+    is_waiting = not write.done()
     raft.connect(elected.leader, raft.leader)
     await raft.expect(
         "the old leader accepts another entry at that index",
         "append-reply",
         sender=raft.leader,
-        where=lambda reply: reply.reaches(stranded.last_index or 0),
+        where=raft.has_new_entry,
     )
     await raft.wait_for_clients()
     raft.read(elected.leader)
     await raft.wait_for_clients()
+    raft.require("the old leader's client still waits after the election", is_waiting, is_chance=False)
 
 
 async def new_leader_read(raft: RaftCluster) -> None:

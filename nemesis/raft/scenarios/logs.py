@@ -59,7 +59,7 @@ async def figure_eight(raft: RaftCluster) -> None:
     If the leader commits it by counting replicas, a committed entry is lost.
     """
     first = raft.leader
-    stranded = await strand_entries(raft, 1)
+    await strand_entries(raft, 1)
     second = await raft.elect(*raft.followers)
     raft.write(second.leader)
     raft.isolate(second.leader)
@@ -71,7 +71,8 @@ async def figure_eight(raft: RaftCluster) -> None:
         return any(entry.term == third.term for entry in append.body.entries)
 
     def brings_old_entry(append: Sent) -> bool:
-        return append.term == third.term and any(entry.term == stranded.term for entry in append.body.entries)
+        begins_before_it = append.body.prev_log_index <= raft.last_index
+        return append.term == third.term and begins_before_it and raft.has_new_entry(append)
 
     raft.connect(first, voter)
     raft.hold("append", sender=first, where=brings_old_entry)
@@ -177,7 +178,8 @@ async def deposed_append(raft: RaftCluster) -> None:
 async def leads_again(raft: RaftCluster) -> None:
     """Deliver an acknowledgement when its receiver leads again, in a later term.
 
-    If the leader takes it for a reply to its current entries, it commits what only it has.
+    If the leader takes it for a reply to its current entries, it commits what only it has. Among three nodes, what the
+    follower has acknowledged is still in the leader's log, so a leader that only believes that does no harm here.
     """
     follower, voter = raft.followers
     raft.cut("append", "snapshot", to=voter)

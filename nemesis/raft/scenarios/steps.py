@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from crosswind.nemesis.raft.cluster import Elected, RaftCluster
 from crosswind.nemesis.raft.traffic import Sent
 
 
-async def strand_entries(raft: RaftCluster, count: int) -> Sent:
-    """Let the leader append entries that reach no follower, and isolate it. Return its first try to send them."""
+async def strand_entries(raft: RaftCluster, count: int) -> list[asyncio.Task[bool]]:
+    """Let the leader append entries that reach no follower, and isolate it. Return the writes, which now wait."""
     # Heartbeats still pass, because some leaders send nothing more to a follower until it has answered.
     raft.cut("append", sender=raft.leader, where=raft.has_new_entry)
-    for _ in range(count):
-        raft.write(raft.leader)
-    append = await raft.expect(
+    writes = [raft.write(raft.leader) for _ in range(count)]
+    await raft.expect(
         "the leader has an entry that no follower gets",
         "append",
         sender=raft.leader,
         where=raft.has_new_entry,
     )
     raft.isolate(raft.leader)
-    return append
+    return writes
 
 
 async def replace_leader(raft: RaftCluster) -> Elected:

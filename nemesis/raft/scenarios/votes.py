@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, RaftCluster
+from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, Elected, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached
 from crosswind.nemesis.raft.scenarios.steps import is_granted
 from crosswind.nemesis.raft.traffic import Sent
@@ -14,36 +14,21 @@ MAX_ELECTIONS = 4
 async def voter_restarts(raft: RaftCluster) -> None:
     """Ask one voter twice in a term, and kill it in between.
 
-    If it has not saved its vote, both candidates win. A held request would die with the voter's connections. So the
-    second candidate is the old leader, which is down during the first election, and then stands for the same term.
+    If it has not saved its vote, both candidates win.
     """
-    rival = raft.leader
-    await raft.crash(rival)
-    first = await raft.elect(*raft.followers)
-    raft.require("the followers agree in their first election", first.term == raft.term + 1)
+    first = await _elect_without_old_leader(raft)
     raft.isolate(first.leader)
-    await raft.crash(first.voter)
+    await _ask_after_restart(raft, first.voter, first.term)
 
-    raft.hold(*CANDIDACY, sender=rival, to=first.voter)
-    if raft.attempt % 2 == 0:
-        # The rival's timer expires in a pause, so that it stands before the voter does.
-        await raft.start(rival)
-        await raft.pause(rival)
-        await raft.wait(2)
-        await raft.start(first.voter)
-        await raft.resume(rival)
-    else:
-        # Some nodes connect only at their start, and rarely try again.
-        await raft.start(first.voter, rival)
 
-    step = "a second candidate asks the restarted voter in the same term"
-    request = await raft.expect(step, *CANDIDACY, sender=rival, to=first.voter)
-    raft.require(step, request.term == first.term)
-    raft.release(*BALLOTS, sender=first.voter, to=rival)
-    reply = await raft.answer(step, request)
-    raft.require(step, reply.body.term <= first.term)
-    raft.release(*CANDIDACY, sender=rival, to=first.voter)
-    await raft.watch_for("append", sender=rival, where=lambda append: append.term == first.term)
+async def winner_restarts(raft: RaftCluster) -> None:
+    """Kill the winner of an election, and ask it for its vote in the same term.
+
+    If it has not saved the vote for itself, a second candidate wins.
+    """
+    first = await _elect_without_old_leader(raft)
+    raft.isolate(first.voter)
+    await _ask_after_restart(raft, first.leader, first.term)
 
 
 async def voter_loses_power(raft: RaftCluster) -> None:
@@ -107,6 +92,47 @@ async def late_vote(raft: RaftCluster) -> None:
     )
     await raft.deliver("the vote of the earlier term arrives", vote)
     await raft.watch_for("append", sender=candidate, where=lambda append: append.term >= request.term)
+
+
+async def _elect_without_old_leader(raft: RaftCluster) -> Elected:
+    """End the leader, and let the followers elect one of them for the very next term."""
+    await raft.crash(raft.leader)
+    elected = await raft.elect(*raft.followers)
+    raft.require("the followers agree in their first election", elected.term == raft.term + 1)
+    return elected
+
+
+async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> None:
+    """Restart a node that has voted in this term, and let a second candidate ask it.
+
+    A held request would die with the voter's connections. So the second candidate is the old leader, which has been
+    down since the term before, and now stands for the same term.
+    """
+    rival = raft.leader
+    await raft.crash(voter)
+    raft.hold(*CANDIDACY, sender=rival, to=voter)
+    if raft.attempt % 2 == 0:
+        # The rival's timer expires in a pause, so that it stands before the voter does.
+        await raft.start(rival)
+        await raft.pause(rival)
+        await raft.wait(2)
+        await raft.start(voter)
+        await raft.resume(rival)
+    else:
+        # Some nodes connect only at their start, and rarely try again.
+        await raft.start(voter, rival)
+
+    step = "a second candidate asks the restarted node in the same term"
+    raft.release(*BALLOTS, sender=voter, to=rival)
+    request = await raft.expect(step, *CANDIDACY, sender=rival, to=voter)
+    raft.require(step, request.term <= term)
+    if request.kind == "pre-vote":
+        pre_vote = await raft.answer(step, request)
+        raft.require("the second candidate wins a pre-vote", is_granted(pre_vote), is_chance=False)
+        request = await raft.expect(step, "vote", sender=rival, to=voter)
+    reply = await raft.answer(step, request)
+    raft.require(step, request.term == term and reply.body.term <= term)
+    await raft.watch_for("append", sender=rival, where=lambda append: append.term == term)
 
 
 async def _ask_until_one_wins(raft: RaftCluster, rivals: tuple[str, str], voter: str) -> tuple[Sent, Sent]:

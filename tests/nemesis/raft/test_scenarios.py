@@ -1,6 +1,7 @@
 """Scenarios in the simulator: they reach their situations, prove that, and leave nothing behind."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -15,8 +16,13 @@ from crosswind.harness.search.replay import replay
 from crosswind.nemesis.raft.scenarios import SCENARIOS
 from crosswind.system.loading import word_of
 
-# Our leader sends an empty entry of its own term together with all older ones.
-RULED_OUT = "figure-eight"
+# {a scenario that the correct orchestrator rules out: the step that it prevents}
+RULED_OUT = {
+    "figure-eight": "the old entry travels without one of the new term",
+    "voter-restarts": "the second candidate wins a pre-vote",
+    "voter-loses-power": "the second candidate wins a pre-vote",
+    "winner-restarts": "the second candidate wins a pre-vote",
+}
 
 
 def plan(nemesis, **options):
@@ -28,7 +34,7 @@ def coverage_of(result):
     return next(verdict for verdict in result.verdicts if verdict.checker == "coverage")
 
 
-@pytest.mark.parametrize("name", [scenario.name for scenario in SCENARIOS if scenario.name != RULED_OUT])
+@pytest.mark.parametrize("name", [scenario.name for scenario in SCENARIOS if scenario.name not in RULED_OUT])
 def test_the_correct_code_reaches_the_situation_and_passes(name):
     found = probe(plan(f"raft-{name}"))
     assert not found.findings
@@ -51,19 +57,20 @@ def test_a_scenario_shows_its_bug(name, mutant, anomaly):
 
 
 @pytest.mark.slow
-def test_a_scenario_that_is_ruled_out_does_not_pass_alone(tmp_path):
-    result = run_plan(plan(f"raft-{RULED_OUT}"), tmp_path)
+@pytest.mark.parametrize("name", RULED_OUT)
+def test_a_scenario_that_is_ruled_out_does_not_pass_alone(name, tmp_path):
+    result = run_plan(plan(f"raft-{name}"), tmp_path)
     assert result.validity is Validity.VACUOUS
-    assert "did not reach the step: the old entry travels without" in coverage_of(result).summary
+    assert f"did not reach the step: {RULED_OUT[name]}" in coverage_of(result).summary
 
 
 @pytest.mark.slow
-def test_raft_plays_all_and_names_the_one_that_does_not_count(tmp_path):
+def test_raft_plays_all_and_names_those_that_do_not_count(tmp_path):
     result = run_plan(Plan("append", ("raft",), 1, "simulator", rate=8, concurrency=3), tmp_path)
     assert result.validity is Validity.YES
     assert {step.target for step in result.schedule} == {scenario.name for scenario in SCENARIOS}
     assert any(
-        f"the scenario {RULED_OUT} does not count" in warning for warning in coverage_of(result).warnings
+        "the scenario figure-eight does not count" in warning for warning in coverage_of(result).warnings
     )
 
 
@@ -72,7 +79,8 @@ def test_a_short_run_names_the_scenarios_that_it_left_out_and_repeats_exactly(tm
     result = run_plan(plan("raft", time_limit_s=5), tmp_path)
     (warning,) = [warning for warning in coverage_of(result).warnings if "not played" in warning]
     played = {step.target for step in result.schedule}
-    assert set(warning.rpartition(": ")[2].split(", ")) == {scenario.name for scenario in SCENARIOS} - played
+    named = re.match("the scenarios (.*) do not count", warning)[1].split(", ")
+    assert set(named) == {scenario.name for scenario in SCENARIOS} - played
     assert replay(result.directory, tmp_path / "again").counts == result.counts
 
 
