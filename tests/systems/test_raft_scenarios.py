@@ -32,10 +32,11 @@ def go(tmp_path, monkeypatch):
         lacking("go", "Go", "go is not on the PATH")
 
 
-def expect_violation(system, scenario, workload="register", **options):
-    settings = {"system": system, "time_limit_s": 3, "rate": 30, **options}
-    plans = (Plan(workload, (f"raft-{scenario}",), seed, **settings) for seed in SEEDS)
-    assert any(run_plan(plan, Path("runs")).validity is Validity.NO for plan in plans)
+def validities(system, scenario, workload="register", **options):
+    """Play a scenario with one seed after another, and yield each run's verdict."""
+    settings = {"system": str(system), "time_limit_s": 3, "rate": 30, **options}
+    for seed in SEEDS:
+        yield run_plan(Plan(workload, (f"raft-{scenario}",), seed, **settings), Path("runs")).validity
 
 
 def test_each_scenario_has_a_bug():
@@ -51,23 +52,25 @@ def test_a_class_without_raft_is_told_what_to_add():
 @pytest.mark.usefixtures("go")
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.scenario)
 def test_the_bug_is_found_and_its_twin_passes(bug, tmp_path):
-    twin = build(tmp_path / "twin", bug.twin)
-    crosswind.run(str(twin), nemesis=f"raft-{bug.scenario}", seed=1, time_limit_s=5, rate=30)
-    expect_violation(str(build(tmp_path / "broken", [*bug.twin, *bug.edits])), bug.scenario)
+    of_twin = validities(build(tmp_path / "twin", bug.twin), bug.scenario)
+    assert next((validity for validity in of_twin if validity is not Validity.VACUOUS), None) is Validity.YES
+    assert Validity.NO in validities(build(tmp_path / "broken", [*bug.twin, *bug.edits]), bug.scenario)
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("go", "hosts")
 def test_on_hosts(tmp_path):
     bug = next(bug for bug in BUGS if bug.scenario == "late-append")
-    expect_violation(str(build(tmp_path / "broken", bug.edits)), bug.scenario, network="hosts")
+    assert Validity.NO in validities(
+        str(build(tmp_path / "broken", bug.edits)), bug.scenario, network="hosts"
+    )
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("scenario", MUTANTS)
 def test_the_orchestrators_bug_is_found(scenario, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    expect_violation(
+    assert Validity.NO in validities(
         "orchestrator", scenario, workload="append", mutant=MUTANTS[scenario], snapshot_entries=40
     )
 

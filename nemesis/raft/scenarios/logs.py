@@ -250,9 +250,17 @@ async def _stand_with_lesser_log(raft: RaftCluster, candidate: str, voter: str) 
 
     step = "the node with the lesser log asks a voter that is free to vote"
     request = voters_request
+    min_term = 0
+    if voters_request.kind == "vote":
+        # Without pre-votes, the voter spends each term's vote on itself. So it rests until the candidate is two terms
+        # ahead, since it may stand once more as it wakes up.
+        min_term = voters_request.term + 2
+        await raft.pause(voter)
+        await raft.expect(step, "vote", sender=candidate, where=lambda sent: sent.term >= min_term)
+        await raft.resume(voter)
 
     def is_next(sent: Sent) -> bool:
-        return sent.number > request.number
+        return sent.number > request.number and sent.term >= min_term
 
     for _ in range(MAX_ELECTIONS):
         request = await raft.expect(step, *CANDIDACY, sender=candidate, to=voter, where=is_next)
