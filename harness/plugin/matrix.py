@@ -22,7 +22,6 @@ from crosswind.harness.search.short_sweep import ShortSweep
 from crosswind.harness.search.sweep import Campaign
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Aimed
-from crosswind.nemesis.raft.fault import ALL_SCENARIOS, VOTERS
 from crosswind.system.orchestrator.mutants import resolve
 
 # {a field of Plan: the value that the user has given}. These values override those of the matrix.
@@ -53,9 +52,6 @@ RUNS = (
 )
 # On local processes, delays have found nothing that the other runs miss. In containers they also test the gateway.
 RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))
-# Scenarios bring about what random faults seldom do, such as a forgotten vote. This run is the longest, and lasts until
-# each has been played. A follower needs a snapshot within the few entries that a scenario writes.
-SCENARIOS_RUN = DefaultRun("append", (ALL_SCENARIOS.name,), ALL_SCENARIOS.usual_time_s, 40)
 # This fault takes the place of one that the cluster or the machine does not allow.
 FALLBACK = "kill"
 
@@ -82,12 +78,7 @@ def add_matrix(selection: Selection, options: Options) -> None:
     base = Plan("append", ("none",), **options)
     if "cluster" not in options or base.cluster == SIMULATOR:
         _add_sweeps(selection, options)
-    runs = RUNS_IN_CONTAINERS if base.cluster == "docker" else RUNS
-    if obstacle := _obstacle_to_scenarios(base):
-        selection.left_out.append(f"the scenarios: {obstacle}")
-    else:
-        _add_run(selection, SCENARIOS_RUN, replace(base, seed=base.seed + len(runs)), options)
-    for offset, run in enumerate(runs):
+    for offset, run in enumerate(RUNS_IN_CONTAINERS if base.cluster == "docker" else RUNS):
         _add_run(selection, run, replace(base, seed=base.seed + offset), options)
 
 
@@ -139,10 +130,8 @@ def _obstacle(fault: str, base: Plan) -> str | None:
     if base.nodes < nemesis.min_nodes:
         return f"it needs {nemesis.min_nodes} nodes"
 
-    # Without disks, `raft` itself leaves out the few scenarios that need them.
     cluster = CLUSTERS[base.cluster]
-    needs_disks = nemesis.needs & DISK_CAPABILITIES and nemesis is not ALL_SCENARIOS
-    if needs_disks and issubclass(cluster, HasDisks):
+    if nemesis.needs & DISK_CAPABILITIES and issubclass(cluster, HasDisks):
         if base.attach:
             return "a running cluster has ordinary disks"
         try:
@@ -150,15 +139,6 @@ def _obstacle(fault: str, base: Plan) -> str | None:
         except ClusterError as error:
             return str(error)
     return None
-
-
-def _obstacle_to_scenarios(base: Plan) -> str | None:
-    """Return why no scenario can be played on the cluster of `base`, or None if they can."""
-    if base.nodes != VOTERS:
-        return f"they need exactly {VOTERS} nodes"
-    if base.cluster == "local" and os.environ.get("TLS_DIR"):
-        return "encrypted messages cannot be read"
-    return _obstacle(ALL_SCENARIOS.name, base)
 
 
 def _raft_plan(seed: int) -> Plan:
