@@ -116,7 +116,7 @@ def python(tmp_path_factory):
 def program(system):
     return f"""
 import crosswind
-result = crosswind.run("echoes.py:{system}", "echo", "hiccup:node-2", seed=1, time_limit_s=3)
+result = crosswind.run("echoes.py:{system}", "echo", "hiccup:node-2", seed=1, time_limit_s=8)
 print(*(f"{{it.checker}}: {{it.summary}}" for it in result.verdicts), sep="\\n")
 """
 

@@ -320,7 +320,8 @@ def test_a_run_notices_what_a_store_does_not_keep(
     fault: str, verdict: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(CLUSTERS, "local", with_stand_in(fault))
-    result = run_plan(Plan("storage", ("none",), 5, time_limit_s=4.0, nodes=1), tmp_path)
+    # On a busy machine, a shorter run may have too few operations to read what the store has lost.
+    result = run_plan(Plan("storage", ("none",), 5, time_limit_s=8.0, nodes=1), tmp_path)
     results = json.loads((result.directory / "results.json").read_text())
     verdicts = {found["checker"]: found["valid"] for found in results["verdicts"]}
     assert verdicts["linearizability"] == verdict, results
