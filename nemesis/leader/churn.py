@@ -122,9 +122,11 @@ async def _cut_for(cluster: CanChurn, churn: _Churn, term: int, for_s: float) ->
 
 async def _mend_cut(cluster: CanChurn, churn: _Churn, term: int) -> None:
     """Restore the links of a term's leader, and record what the cut has held back."""
-    links = churn.cuts.pop(term)
-    in_force(cluster).mend(links)
+    links = churn.cuts[term]
     facts = await cluster.mend(links)
+    # The heal may cancel a slow mend. It must then still find these links, so they are forgotten only now.
+    del churn.cuts[term]
+    in_force(cluster).mend(links)
     cut = next(cut for cut in churn.cut_off if cut["term"] == term)
     cut["held_bytes"] = sum(count(facts, link, "held_bytes") for link in links)
     if doubts := inconclusive_reasons(facts, links):

@@ -95,6 +95,17 @@ def test_a_heal_without_an_inject_changes_nothing(asked: Step) -> None:
     assert cluster.calls == []
 
 
+def test_churn_mends_a_cut_whose_slow_mend_the_heal_interrupts() -> None:
+    class SlowToMend(FakeCluster):
+        async def mend(self, links):
+            await asyncio.sleep(5)
+            return await super().mend(links)
+
+    cluster = SlowToMend()
+    play(cluster, step("churn", "leaders", **CHURN))
+    assert is_whole(cluster)
+
+
 async def _heal(cluster: FakeCluster, asked: Step) -> None:
     assert not (await NEMESES[asked.nemesis].heal(cluster, asked)).took_effect
 
