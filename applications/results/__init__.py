@@ -1,1 +1,1 @@
-"""What an exploration has tried and found: its records, the ranks and causes of findings, and the verdict."""
+"""The results of an exploration: its records, the ranks and causes of its findings, and the verdict."""

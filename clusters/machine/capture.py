@@ -37,7 +37,7 @@ class Batch(TypedDict):
 
 
 class Orders(TypedDict):
-    """What happens to the bytes that the harness has taken so far.
+    """The harness's instructions to the proxies, for the bytes that it has taken so far.
 
     limits:      (connection, whether it is about the server's bytes, how many of them may pass). All others may pass
     resets:      the connections to reset

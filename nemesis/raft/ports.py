@@ -1,4 +1,4 @@
-"""What scenarios need from a cluster and from a run's clients. The simulator and the proxies offer the same."""
+"""The protocols through which scenarios use a cluster and a run's clients, in the simulator and behind proxies."""
 
 from __future__ import annotations
 

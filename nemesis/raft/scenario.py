@@ -1,4 +1,4 @@
-"""What a scenario is."""
+"""Defines a scenario, its decorator, and the error for a step that it did not reach."""
 
 from __future__ import annotations
 

@@ -103,7 +103,7 @@ class Match:
 
 
 class Fate(IntEnum):
-    """What happens to a message. A parcel with several messages gets the greatest of their fates."""
+    """A decision to pass, cut or hold a message. A parcel with several messages gets the greatest of theirs."""
 
     PASS = 0
     CUT = 1

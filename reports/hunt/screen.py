@@ -1,4 +1,4 @@
-"""What a hunt prints: a line for each run, and at its end one screen. The hunt's page has all that does not fit."""
+"""Formats a hunt's terminal output: a line for each run, and one final screen. The hunt's page has the rest."""
 
 from __future__ import annotations
 

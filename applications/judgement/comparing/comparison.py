@@ -63,7 +63,7 @@ class Match:
 
 @dataclass(frozen=True, slots=True)
 class Omissions:
-    """What a comparison leaves out of some states. The report lists it, so that a pass does not claim too much.
+    """The data that a comparison skips. The report lists it, so that a pass does not claim too much.
 
     patterns: the noise that hides something
     notes:    a sentence for each table or column that the user's rules exclude

@@ -1,4 +1,4 @@
-"""What the rules could not decide in a run, although its recording has no gap."""
+"""Lists the questions that the rules could not decide in a run, although its recording has no gap."""
 
 from __future__ import annotations
 
