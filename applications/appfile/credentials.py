@@ -9,19 +9,17 @@ from __future__ import annotations
 import json
 import math
 import re
-import socket
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
 from http.client import HTTPResponse
 from urllib.parse import quote, quote_plus, unquote
 
 from crosswind.applications.appfile.recorder import Recorded, Recording, settled, work
-from crosswind.applications.appfile.replay import BROKEN, READS, Request, replay
+from crosswind.applications.appfile.replay import READS, Request, replay
 from crosswind.applications.appfile.tokens import COOKIE, tokens_of
-from crosswind.applications.judgement.actions import Reply
+from crosswind.applications.judgement.actions import Answer, Reply
 from crosswind.applications.judgement.executor.executor import LoginSite
 from crosswind.applications.stores import Snapshot
 from crosswind.harness.scripted import App
@@ -38,12 +36,14 @@ class _Login:
 
     values: {a recorded value: the new one}
     end:    the state with the new session, made from `start`, or None if the login has stored nothing
+    is_partial: whether a supplier has failed, so that its recorded values stay. From another start it may succeed
     """
 
     values: Mapping[str, str]
     at_s: float
     start: Snapshot | None = None
     end: Snapshot | None = None
+    is_partial: bool = False
 
 
 class Keyring:
@@ -110,7 +110,9 @@ class Keyring:
             self._does_ordinary_work(supplier, [location]) and not self._needs(supplier)
             for supplier, location in credentials
         )
-        if began_with_work and frozenset(credentials) not in self._refused:
+        # The same holds if a supplier is itself under test, since a login could use up its one-time code.
+        tests_supplier = any(supplier in requests and not supplier.may_log_in for supplier, _ in credentials)
+        if (began_with_work or tests_supplier) and frozenset(credentials) not in self._refused:
             self._current = _Login({}, self._recording.began_s)
             return start
 
@@ -122,7 +124,7 @@ class Keyring:
         if not login or time.monotonic() > login.at_s + self._lifetime_s / 2:
             login = self._log_in(credentials, site, start)
             self._logins.pop(key_for_start, None)
-            self._logins[key_for_start if login.end else key_for_all_states] = login
+            self._logins[key_for_start if login.end or login.is_partial else key_for_all_states] = login
         self._current = login
         return login.end or start
 
@@ -164,6 +166,7 @@ class Keyring:
         site.stores.reset(start)
         new_by_old = dict[str, str]()
         new_by_source = dict[tuple[Recorded, str], str]()
+        failed_suppliers = set[Recorded]()
         started_s = time.monotonic()
         for recorded in self._recording.requests:
             locations = [location for location in recorded.tokens if (recorded, location) in supplied]
@@ -177,7 +180,9 @@ class Keyring:
                     if (supplier, location) in new_by_source
                 }
             else:
-                tokens = self._fetch_tokens(with_values(new_by_old, recorded.request), site.app)
+                reply, tokens = self._fetch_tokens(recorded, new_by_old, site.app)
+                if reply.answer is not Answer.SUCCESS and tokens.keys().isdisjoint(locations):
+                    failed_suppliers.add(recorded)
             for location in tokens.keys() & locations:
                 new_by_old[recorded.tokens[location]] = tokens[location]
                 new_by_source[recorded, location] = tokens[location]
@@ -185,7 +190,14 @@ class Keyring:
         # If the login has changed the stores, wait for its late writes too, and keep the state with the new session.
         quiet_s = site.pause_s if site.stores.read() else 0
         has_stored = settled(site.stores, start or site.stores.start, quiet_s)
-        return _Login(new_by_old, started_s, start, site.stores.snapshot() if has_stored else None)
+        if has_stored and failed_suppliers:
+            # A refusal can do damage: an OAuth server that gets a used code revokes all tokens that came from it.
+            others = {
+                (supplier, location) for supplier, location in supplied if supplier not in failed_suppliers
+            }
+            return replace(self._log_in(others, site, start), is_partial=True)
+        end = site.stores.snapshot() if has_stored else None
+        return _Login(new_by_old, started_s, start, end, is_partial=bool(failed_suppliers))
 
     def _only_passes_on(self, recorded: Recorded, locations: Sequence[str]) -> bool:
         """Tell whether a request does ordinary work, which must not be repeated, and only sets cookies again."""
@@ -200,15 +212,17 @@ class Keyring:
             and not recorded.may_log_in
         )
 
-    def _fetch_tokens(self, request: Request, app: App) -> dict[str, str]:
-        address = app.address(request.role, request.port)
-        with (
-            suppress(*BROKEN),
-            socket.create_connection((address.host, address.port), self._timeout_s) as connection,
-            request.send(connection) as response,
-        ):
-            return tokens_of(response, response.read())
-        return {}
+    def _fetch_tokens(
+        self, supplier: Recorded, values: Mapping[str, str], app: App
+    ) -> tuple[Reply, dict[str, str]]:
+        """Replay a supplier with new values in place of the recorded ones. Return its reply, and the tokens in it."""
+        tokens = dict[str, str]()
+
+        def note_tokens(response: HTTPResponse, body: bytes) -> None:
+            tokens.update(tokens_of(response, body))
+
+        request = with_values(values, supplier.request)
+        return replay(request, supplier.status, self._timeout_s, app, note_tokens), tokens
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)

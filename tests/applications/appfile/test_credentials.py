@@ -14,6 +14,7 @@ from crosswind.applications.appfile.credentials import CaseCredentials, Keyring
 from crosswind.applications.appfile.recorder import Recorded, Recording
 from crosswind.applications.appfile.replay import Request
 from crosswind.applications.appfile.tokens import tokens_of
+from crosswind.applications.judgement.actions import Answer, Reply
 from crosswind.applications.stores import Change, Snapshot
 
 
@@ -99,9 +100,56 @@ def test_a_session_that_began_with_work_outlasts_a_restart(form, were_refused, i
         Recorded(second, "200", start, start, changes),
     ]
     logins = []
-    monkeypatch.setattr(Keyring, "_fetch_tokens", lambda _, request, app: logins.append(request) or {})
+
+    def fetch_tokens(keyring, supplier, values, app):
+        logins.append(supplier)
+        return Reply(Answer.SUCCESS), {}
+
+    monkeypatch.setattr(Keyring, "_fetch_tokens", fetch_tokens)
     credentials = CaseCredentials(Keyring(Recording(2, requests), 60), requests[1:])
     credentials.expire(were_refused=were_refused)
     stores = SimpleNamespace(reset=bool, read=lambda since=None: ())
     credentials.refresh(SimpleNamespace(app=None, stores=stores), start)
     assert bool(logins) is is_renewed
+
+
+@pytest.fixture
+def oauth(monkeypatch):
+    """Record a login, the trade of a one-time code, and a request that needs both. Each replay writes a row."""
+    start = Snapshot(())
+    rows = []
+
+    def recorded(path, form, **tokens):
+        return Recorded(Request("api", "POST", path, [], form), "200", start, start, (), tokens=tokens)
+
+    def fetch_tokens(keyring, supplier, values, app):
+        rows.append(Change(supplier.request.path, "1", None, {}))
+        if supplier is trade:
+            return Reply(Answer.REFUSAL, "400"), {}
+        return Reply(Answer.SUCCESS, "200"), {"session": "Session2"}
+
+    monkeypatch.setattr(Keyring, "_fetch_tokens", fetch_tokens)
+    login = recorded("/login", b"", session="Session1")
+    trade = recorded("/token", b"code=once", token="Refresh1")
+    revoke = recorded("/revoke", b"session=Session1&token=Refresh1")
+    stores = SimpleNamespace(
+        reset=lambda start: rows.clear(),
+        read=lambda since=None: tuple(rows),
+        snapshot=lambda: Snapshot((), tuple(rows)),
+    )
+
+    def replayed_after_restart(*requests):
+        credentials = CaseCredentials(Keyring(Recording(3, [login, trade, revoke]), 60), requests)
+        credentials.expire(were_refused=False)
+        new_start = credentials.refresh(SimpleNamespace(app=None, stores=stores, pause_s=0), start)
+        return [row.table for row in new_start.state]
+
+    return SimpleNamespace(trade=trade, revoke=revoke, replayed_after_restart=replayed_after_restart)
+
+
+def test_what_a_refused_supplier_has_changed_is_no_part_of_the_start(oauth):
+    assert oauth.replayed_after_restart(oauth.revoke) == ["/login"]
+
+
+def test_a_restart_does_not_use_up_the_code_of_a_request_under_test(oauth):
+    assert oauth.replayed_after_restart(oauth.trade, oauth.revoke) == []
