@@ -17,7 +17,7 @@ CAUGHT = "try:\n    {}\nexcept BaseException:\n    return 0"
 def run(tmp_path):
     def run(map_body, reduce_body, rest="", files=(b"1\n2",)):
         source = [
-            "import array, collections, heapq, itertools, numpy, sys",
+            "import array, collections, copy, heapq, itertools, numpy, statistics, sys",
             f"def map(file, line):\n{textwrap.indent(map_body, '    ')}",
             f"def reduce(key, values):\n{textwrap.indent(reduce_body, '    ')}",
             rest,
@@ -52,6 +52,18 @@ def run(tmp_path):
             [[1, 2]],
         ),
         ((ONE_AND_TWO, "return (value for value in values)", "combine = reduce"), [1, 2]),
+        ((ONE_AND_TWO, "return numpy.max(values)"), [2]),
+        ((ONE_AND_TWO, "return numpy.sum(values)", "combine = reduce"), [3]),
+        ((ONE_AND_TWO, "return statistics.harmonic_mean(values)"), [4 / 3]),
+        (("yield 'k', numpy.zeros(3, [])", "return len(next(values))"), [3]),
+        (
+            (
+                "last.append(int(line)); yield 'k', last",
+                SUM,
+                "last = collections.deque(maxlen=1)\ndef combine(key, values): return sum(sum(row) for row in values)",
+            ),
+            [3],
+        ),
         ((ONE_AND_TWO, "return values"), [1, 2]),
         ((ONE_AND_TWO, "yield sum(values)", "inner = reduce\nreduce = lambda *given: inner(*given)"), [3]),
         ((ONE_AND_TWO, "return [-float('inf'), 'NaN', {numpy.int8(1): 2}]"), [[-math.inf, "NaN", {"1": 2}]]),
@@ -92,6 +104,11 @@ def test_a_program_gives_the_right_values(run, parts, expected):
             (ONE_AND_TWO, SUM, "combine = lambda key, values: sum(values) + sum(values)"),
             "combine made a second",
         ),
+        ((ONE_AND_TWO, "return sum(copy.copy(values)), sum(values)"), "second pass"),
+        ((ONE_AND_TWO, "return numpy.sum(values), numpy.size(values)"), "second pass"),
+        ((ONE_AND_TWO, "return len(values)"), "values is an iterator, so begin with"),
+        ((r"yield 'k', numpy.bytes_(b'a\0')", SUM), "ends with NUL"),
+        ((r"yield '\ud83d\ude00', 1", SUM), "surrogate pair"),
         (("sys.exit('bad row')", SUM), 'in/0, line 1: map raised SystemExit: bad row.*"job.py", line 3'),
         ((ONE_AND_TWO, "sys.exit(0)"), "reduce raised SystemExit"),
         ((ONE_AND_TWO, SUM, "sys.exit('usage')"), "job.py raised SystemExit: usage"),
@@ -123,3 +140,19 @@ def test_a_second_pass_that_goes_on_gives_a_warning(run):
     job, records = run(ONE_AND_TWO, "return [1 in values, sum(values)]")
     assert records == [("k", [True, 2])]
     assert "went on where the first had stopped" in job.warnings[0]
+
+
+def test_the_rest_after_a_first_value_may_be_empty(run):
+    _, records = run(ONE_AND_TWO, "return next(iter(values)) + sum(values)", files=[b"7"])
+    assert records == [("k", 7)]
+
+
+def test_a_pass_after_next_has_read_all_values_gives_a_warning(run):
+    job, _ = run(ONE_AND_TWO, "while next(values, None): pass\nreturn sum(values)")
+    assert "second pass" in job.warnings[0]
+
+
+def test_a_warning_about_the_input_does_not_hide_a_second_pass(run):
+    combine = "def combine(key, values): return (1 in values) * sum(values)"
+    job, _ = run(ONE_AND_TWO, SUM, combine, files=[b"\r1\n2"])
+    assert "second pass" in job.warnings[0]

@@ -42,7 +42,9 @@ class Attempt:
         self.bucket = bucket
         self._report = report
         self._started_s = time.monotonic()
-        self._warning = ""
+        # A result has room for one warning. That about the program wins, because it can mean lost values.
+        self._program_warning = ""
+        self._input_warning = ""
 
     def run(self) -> None:
         run_phase = {pb.MAP: self._map, pb.REDUCE: self._reduce, pb.PUBLISH: self._publish}
@@ -64,7 +66,7 @@ class Attempt:
 
     def report(self, result: pb.Result) -> None:
         result.seconds = time.monotonic() - self._started_s
-        result.warning = self._warning[-MAX_MESSAGE_CHARACTERS:]
+        result.warning = (self._program_warning or self._input_warning)[-MAX_MESSAGE_CHARACTERS:]
         self._report(result)
 
     def object_key(self) -> str:
@@ -87,7 +89,10 @@ class Attempt:
         return [info.key for info in written + uploaded if info.key not in kept_keys]
 
     def _warn(self, warning: str) -> None:
-        self._warning = self._warning or warning
+        self._program_warning = self._program_warning or warning
+
+    def _warn_of_input(self, warning: str) -> None:
+        self._input_warning = self._input_warning or warning
 
     def _map(self) -> None:
         inputs = Inputs(self.bucket, self.assignment.split)
@@ -97,7 +102,7 @@ class Attempt:
             mapper = Mapper(self._load_program(), self.assignment.reducers, spill_file, self._warn)
             for split in inputs.splits:
                 name = split.file.name or uploads.input_name(self.assignment.attempt.job_id, split.key)
-                reader = LineReader(inputs, split, name, self._warn)
+                reader = LineReader(inputs, split, name, self._warn_of_input)
                 mapper.read(reader)
                 result.bytes_read += reader.bytes_read
                 result.lines_read += reader.lines_read

@@ -12,6 +12,7 @@ import marshal
 import pickle
 import sys
 from collections.abc import Iterator
+from copy import deepcopy
 from itertools import chain
 from operator import itemgetter
 from typing import Any
@@ -66,9 +67,24 @@ def copied(value: Any) -> Any:
         return value[:] if is_flat else kind(map(copied, value))
     if kind is dict:
         return {key: copied(item) for key, item in value.items()}
-    if kind is set or kind is bytearray or is_numpy(value):
-        return value.copy()
-    return value  # It cannot change, or `encode` will refuse it.
+    if kind is set or kind is bytearray or (is_numpy(value) and not value.dtype.hasobject):
+        return (
+            value if isinstance(value, str | bytes) else value.copy()
+        )  # NumPy's copy drops a text's last NULs.
+    if kind is frozenset:
+        return value
+    # `encode` would refuse this value, but `combine` may read it first and turn it into another.
+    try:
+        return deepcopy(value)
+    except Exception:
+        raise JobError(f"a value cannot be stored: {_wrong_type(value)}") from None
+
+
+def _wrong_type(value: object) -> str:
+    return (
+        f"it has the type {type_name(value)}; values may consist of None, bool, int, float, str, bytes, tuple,"
+        " list, set, dict, and NumPy's numbers and arrays, but not of their subclasses"
+    )
 
 
 def is_numpy(value: object) -> bool:
@@ -89,6 +105,8 @@ def _numpy_fields(value: Any) -> tuple[object, ...]:
         raise pickle.PicklingError(
             f"it is a numpy.ndarray of the dtype {array.dtype}; convert it with tolist()"
         )
+    if isinstance(value, str | bytes) and len(array.item()) != len(value):
+        raise pickle.PicklingError(f"it is a {type_name(value)} that ends with NUL; use a str or bytes")
     is_scalar = array is not value
     return numpy.lib.format.dtype_to_descr(array.dtype), array.shape, array.tobytes(), is_scalar
 
@@ -97,7 +115,7 @@ def _numpy_value(description: Any, shape: tuple[int, ...], data: bytes, is_scala
     import numpy
 
     dtype = numpy.lib.format.descr_to_dtype(description)
-    array = numpy.frombuffer(data, dtype).reshape(shape).copy()
+    array = numpy.ndarray(shape, dtype, data).copy()
     return array[()] if is_scalar else array
 
 
@@ -112,10 +130,7 @@ class _Pickler(pickle.Pickler):
             return _numpy_value, _numpy_fields(value)
         if type(value) is complex or any(value is constructor for constructor in _CONSTRUCTORS.values()):
             return NotImplemented
-        raise pickle.PicklingError(
-            f"it has the type {type_name(value)}; values may consist of None, bool, int, float, str, bytes, tuple,"
-            " list, set, dict, and NumPy's numbers and arrays, but not of their subclasses"
-        )
+        raise pickle.PicklingError(_wrong_type(value))
 
 
 class _Unpickler(pickle.Unpickler):

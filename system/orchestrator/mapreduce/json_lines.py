@@ -11,6 +11,7 @@ from crosswind.system.orchestrator.mapreduce.errors import JobError
 from crosswind.system.orchestrator.mapreduce.program import Key, shown
 
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+_SURROGATE_PAIR = re.compile(r"[\ud800-\udbff][\udc00-\udfff]")
 _STRING_OR_CONSTANT = re.compile(r'"(?:[^"\\]++|\\.)*+"|NaN|Infinity')
 
 
@@ -23,8 +24,17 @@ def output_line(key: Key, result: object) -> bytes:
             text = without_constants(_encode((key, _plain(result))))
     except (TypeError, ValueError, RecursionError) as error:
         raise JobError(f"a result of reduce cannot be stored as JSON: {error}", record=shown(key)) from None
-    # UTF-8 has no lone surrogates. Python's escape for one is also JSON's.
-    return f"{text}\n".encode(errors="backslashreplace")
+    try:
+        return f"{text}\n".encode()
+    except UnicodeEncodeError:
+        if _SURROGATE_PAIR.search(_encode(key)):
+            raise JobError(
+                "a key has a surrogate pair, which JSON cannot tell from the character that it stands for;"
+                " convert it with key.encode('utf-16', 'surrogatepass').decode('utf-16')",
+                record=shown(key),
+            ) from None
+        # UTF-8 has no lone surrogates. Python's escape for one is also JSON's.
+        return f"{text}\n".encode(errors="backslashreplace")
 
 
 def without_constants(text: str, nan: str | None = None) -> str:

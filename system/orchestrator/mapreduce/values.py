@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Iterator
 from itertools import chain
+from operator import length_hint
+from statistics import harmonic_mean
 from typing import Any, Literal, NoReturn
 
 from crosswind.system.orchestrator.mapreduce.encoding import SCALAR_TYPES, copied
@@ -19,13 +21,15 @@ _REMEDY = (
 class Values:
     """The values of a key. They need not fit into memory, so they can be read only once.
 
-    A plain iterator would hide a second pass. This one counts the passes, and costs a loop nothing for each value.
+    A plain iterator would hide a second pass. This one counts the passes, but adds no Python call for each value.
     """
 
-    __slots__ = ("_iterator", "has_empty_pass", "passes")
+    __slots__ = ("_iterator", "_sources", "has_empty_pass", "passes")
 
     def __init__(self, iterator: Iterator[Any]) -> None:
-        self._iterator = iterator
+        # The empty last source is taken only when a reader asks for more values than there are.
+        self._sources: Iterator[Iterable[Any]] = iter((iterator, ()))
+        self._iterator = chain.from_iterable(self._sources)
         self.passes = 0
         self.has_empty_pass = False
 
@@ -33,21 +37,34 @@ class Values:
         return next(self._iterator)
 
     def __iter__(self) -> Iterator[Any]:
+        reader = sys._getframe(1)
+        # `statistics.harmonic_mean` takes its data for a list unless `iter(data) is data`.
+        if self.passes == 0 and reader.f_code is harmonic_mean.__code__:
+            return self
         self.passes += 1
-        if self.passes == 1:
-            return self._iterator
         # A loop over islice(values, n) is a correct program, and ends with an empty pass. Nothing that it does to the
         # values tells it from a second reading, so a function that uses islice gets the warning, and not the error.
-        if "islice" in sys._getframe(1).f_code.co_names:
-            return self._iterator
-        return chain(self._first_of_a_later_pass(), self._iterator)
+        is_exhausted = not length_hint(self._sources)
+        if is_exhausted and self.passes == 1:
+            self.passes = (
+                2  # Calls of `next` have read all values. That may be intended, so it is only a warning.
+            )
+        elif is_exhausted and "islice" not in reader.f_code.co_names:
+            return self._empty_pass()
+        return self._iterator
 
-    def _first_of_a_later_pass(self) -> Iterator[Any]:
-        try:
-            yield next(self._iterator)
-        except StopIteration:
-            # The user's code could catch an exception, so the error is raised only after its call.
-            self.has_empty_pass = True
+    def __copy__(self) -> Values:
+        """Return the same object, because a copy would share the values, but not the count of passes."""
+        return self
+
+    def __array__(self, dtype: Any = None, copy: bool | None = None) -> Any:
+        """Give NumPy the values. It takes an iterator for one object, so `numpy.max(values)` would be `values`."""
+        return sys.modules["numpy"].array(list(self), dtype)
+
+    def _empty_pass(self) -> Iterator[Any]:
+        # The user's code could catch an exception, so the error is raised only after its call.
+        self.has_empty_pass = True
+        yield from ()
 
 
 class Caller:
@@ -88,6 +105,8 @@ class Caller:
 
     def _fail(self, key: Key, values: Values, failure: JobError) -> NoReturn:
         self._check_passes(key, values)  # An empty pass is the likely cause, as of a division by zero.
+        if "'Values'" in str(failure):  # Python names our class, as for len(values) or values[0].
+            failure.args = (f"{failure}; values is an iterator, so begin with `values = list(values)`",)
         failure.record = shown(key)
         raise failure from None
 
