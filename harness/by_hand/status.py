@@ -51,11 +51,14 @@ class WorkerState:
 
 @dataclass(frozen=True, slots=True)
 class StoreState:
-    """The object store, as this client sees it. `status` is "online" or "down"."""
+    """The object store, as this client sees it. `status` is "online", "down", or "unknown" if nobody asked."""
 
     name: str
     status: str
     url: str
+
+
+_UNKNOWN_STORE = StoreState(object_store.NAME, "unknown", url="")
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +77,7 @@ class ClusterStatus:
     nodes: tuple[NodeState, ...]
     workers: tuple[WorkerState, ...]
     problem: str | None
-    store: StoreState
+    store: StoreState = _UNKNOWN_STORE
 
 
 async def read_status(location: Location, conversations: Mapping[str, Conversation]) -> ClusterStatus:

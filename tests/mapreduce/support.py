@@ -9,7 +9,6 @@ from crosswind.system.orchestrator.jobs.scheduler import Scheduler
 from crosswind.system.orchestrator.mapreduce import output
 from crosswind.system.orchestrator.mapreduce.attempt import Attempt
 from crosswind.system.orchestrator.mapreduce.bucket import ObjectInfo
-from crosswind.system.orchestrator.mapreduce.inputs import Inputs
 from crosswind.system.orchestrator.mapreduce.lines import LineReader
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 from crosswind.system.orchestrator.worker.storage import NoSuchObject, PreconditionFailed
@@ -53,7 +52,7 @@ class MemoryBucket:
 def reader_of(data, start, end, chunk_bytes=1024):
     bucket = MemoryBucket({"key": data}, chunk_bytes)
     split = pb.Split(key="key", start=start, end=end)
-    return LineReader(Inputs(bucket, split), split, "a.txt", print)
+    return LineReader(bucket, split, "a.txt")
 
 
 def run_job(bucket, program, *inputs, on_upload=lambda *_: None, **options):

@@ -27,7 +27,7 @@ class Job:
             id="job",
             program=pb.Program(key="mine.py", sha256=hashlib.sha256(SOURCE).hexdigest()),
             bucket="bucket",
-            splits=uploads.cut(uploads.whole(self.bucket.find(INPUT)), 10),
+            splits=uploads.cut([self.bucket.find(INPUT)], 10),
             reducers=2,
         )
         self._scheduler = Scheduler()

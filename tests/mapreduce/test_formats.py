@@ -5,6 +5,7 @@ import gzip
 import lzma
 import tarfile
 import tracemalloc
+import zlib
 
 import pytest
 
@@ -32,6 +33,9 @@ def test_a_wide_encoding_is_named(encoding, text):
         (gzip.compress(gzip.compress(b"a\n")), "compressed twice"),
         (gzip.compress(tarfile.TarInfo("a").tobuf()), "tar archive"),
         (gzip.compress(b"id\na\n\xe9\n"), "file, line 3: the byte 0xe9"),
+        (zlib.compress(b"a"), "compressed with zlib"),
+        (lzma.compress(b"a", lzma.FORMAT_ALONE, preset=0), "compressed with lzma"),
+        (b"\x1f\x9d\x90a", "compressed with compress"),
         (b"PK\x03\x04", "zip archive"),
         (b"\x28\xb5\x2f\xfd", "zstd"),
     ],
@@ -65,3 +69,16 @@ def test_a_file_is_decompressed_in_bounded_memory(compress):
     finally:
         tracemalloc.stop()
     assert peak_bytes < 8_000_000
+
+
+@pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress])
+@pytest.mark.parametrize("chunk_bytes", [1, 1000])
+def test_padding_may_follow_a_stream(compress, chunk_bytes):
+    bucket = MemoryBucket({"file": (compress(b"a\n") + bytes(1024)) * 2}, chunk_bytes)
+    assert run_job(bucket, "records", "s3://data/file")[1] == [("a", 2)]
+
+
+@pytest.mark.parametrize("first_line", [b"", b",,", b"sep=;"])
+def test_a_skipped_line_that_is_no_header_gives_a_warning(first_line):
+    job, _ = count_lines(first_line + b"\nid\n1\n", skip_header=True)
+    assert "names no columns" in job.warnings[0]

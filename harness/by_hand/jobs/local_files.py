@@ -39,7 +39,10 @@ class LocalFile:
 
     def _chunks_of(self, file: IO[bytes]) -> Iterator[bytes]:
         if self.status.st_size == 0:
-            yield file.read()  # The files in /proc have content, but no size.
+            # The files in /proc have content, but never a size. A log that has a size by now was really empty.
+            content = file.read()
+            if os.fstat(file.fileno()).st_size == 0:
+                yield content
             return
         checksum = 0
         for chunk in self._known_bytes(file):
@@ -70,7 +73,7 @@ class LocalFile:
         )
 
 
-def find_files(inputs: Sequence[str], skipped: Skipped) -> list[LocalFile]:
+def find_files(inputs: Sequence[str], skipped: Skipped, taken_names: Sequence[str] = ()) -> list[LocalFile]:
     """Return each file of the inputs once, however many paths lead to it. Raises ClusterError or OSError."""
     search = _Search(skipped)
     for name in inputs:
@@ -84,7 +87,7 @@ def find_files(inputs: Sequence[str], skipped: Skipped) -> list[LocalFile]:
             skipped.add("hidden", printable(str(path)))
 
     files = []
-    for path, name in _distinct_names(search.depths).items():
+    for path, name in _distinct_names(search.depths, taken_names).items():
         with path.open("rb") as file:
             is_compressed = formats.compression_of(file.read(formats.HEAD_BYTES)) is not None
             files.append(LocalFile(path, name, os.fstat(file.fileno()), is_compressed))
@@ -111,6 +114,8 @@ class _Search:
 
     def visit(self, path: Path, depth: int) -> bool:
         """Add a file, or the files in a folder and below. Return whether there are any, new or not."""
+        if path.is_symlink() and not path.exists():
+            raise ClusterError(f"{path} is a broken link to {path.readlink()}; repair or remove it")
         status = path.stat()
         identity = status.st_dev, status.st_ino
         if identity in self._has_files:
@@ -132,13 +137,13 @@ class _Search:
         return self._has_files[identity]
 
 
-def _distinct_names(depths: dict[Path, int]) -> dict[Path, str]:
+def _distinct_names(depths: dict[Path, int], taken_names: Sequence[str]) -> dict[Path, str]:
     """Return {file: name}. Files that would share a name get as many of their folders as tell them apart."""
     depths = dict(depths)
-    parts = {path: os.path.abspath(path).split("/")[1:] for path in depths}  # noqa: PTH100 - a link keeps its name
+    parts = {path: _absolute(path).parts[1:] for path in depths}
     while True:
         names = {path: printable("/".join(parts[path][-depth:])) for path, depth in depths.items()}
-        counts = Counter(names.values())
+        counts = Counter([*names.values(), *taken_names])
         too_short = [
             path for path, name in names.items() if counts[name] > 1 and depths[path] < len(parts[path])
         ]
@@ -146,3 +151,10 @@ def _distinct_names(depths: dict[Path, int]) -> dict[Path, str]:
             return names
         for path in too_short:
             depths[path] += 1
+
+
+def _absolute(path: Path) -> Path:
+    """Return an absolute path in which a link keeps its name. Only `link/..` needs the link's target."""
+    if ".." not in path.parts:
+        return path.absolute()
+    return path.resolve() if path.name == ".." else _absolute(path.parent) / path.name

@@ -68,12 +68,13 @@ class Submission:
         self._bundles_key = f"{uploads.upload_prefix(self.id)}bundles"
 
         skipped = Skipped()
+        objects = find_objects(bucket, [name for name in inputs if name.startswith(SCHEME)], skipped)
+        local_inputs = [name for name in inputs if not name.startswith(SCHEME)]
         try:
             self._add_program(program)
-            self._files = find_files([name for name in inputs if not name.startswith(SCHEME)], skipped)
+            self._files = find_files(local_inputs, skipped, taken_names=[info.key for info in objects])
         except OSError as error:
             raise ClusterError(f"cannot read {error.filename}: {error.strerror}") from None
-        objects = find_objects(bucket, [name for name in inputs if name.startswith(SCHEME)], skipped)
         self._summary = pb.InputSummary(files=len(self._files) + len(objects), skipped=skipped.lines())
         if skip_header:
             self._summary.skipped.append("the first line of each file")
@@ -157,7 +158,7 @@ class Submission:
 
     def _cut(self, whole: pb.Split, is_compressed: bool) -> list[pb.Split]:
         whole.skip_header = self._skip_header
-        return [whole] if is_compressed else list(uploads.cut(whole, self._split_bytes))
+        return [whole] if is_compressed else list(uploads.cut_file(whole, self._split_bytes))
 
     def _add_program(self, program: str) -> None:
         if program in builtin_names():

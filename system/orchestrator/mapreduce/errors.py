@@ -6,6 +6,10 @@ from collections.abc import Callable
 Warn = Callable[[str], None]
 
 
+def ignore_warning(warning: str) -> None:
+    """Drop a warning, for a caller that has no summary."""
+
+
 class JobError(Exception):
     """The program or the input of a job is wrong.
 

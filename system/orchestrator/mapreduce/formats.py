@@ -26,6 +26,9 @@ _OTHER_FORMATS = {
     "a 7z archive; unpack it": rb"7z\xbc\xaf",
     "compressed with zstd; decompress it, or use gzip, bzip2 or xz": rb"\x28\xb5\x2f\xfd",
     "compressed with lz4; decompress it, or use gzip, bzip2 or xz": rb"\x04\x22\x4d\x18",
+    "compressed with lzma; decompress it, or use gzip, bzip2 or xz": rb"(?s)\x5d\0\0..\xff{8}",
+    "compressed with zlib; decompress it, or use gzip, bzip2 or xz": rb"\x78\x9c",
+    "compressed with compress (.Z); decompress it, or use gzip, bzip2 or xz": rb"\x1f\x9d",
     "in the format Parquet; export it as text": rb"PAR1\x15",
 }
 # UTF-32 comes first, because it would also pass for UTF-16.
@@ -92,6 +95,9 @@ def _streams(new_decompressor: Callable[[], Any], chunks: Iterator[bytes]) -> It
         data = chunk
         while data or not (decompressor.eof or decompressor.needs_input):
             if decompressor.eof:
+                data = data.lstrip(b"\0")  # Padding may follow a stream.
+                if not data:
+                    break
                 decompressor = new_decompressor()
             yield decompressor.decompress(data, CHUNK_BYTES)
             data = decompressor.unused_data

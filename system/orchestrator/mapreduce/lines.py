@@ -8,13 +8,15 @@ A compressed file cannot be cut, so the split at its start has all its lines.
 from __future__ import annotations
 
 import codecs
+import re
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import chain
 
 from crosswind.system.orchestrator.mapreduce import formats
-from crosswind.system.orchestrator.mapreduce.errors import JobError, Warn
+from crosswind.system.orchestrator.mapreduce.bucket import Bucket
+from crosswind.system.orchestrator.mapreduce.errors import JobError, Warn, ignore_warning
 from crosswind.system.orchestrator.mapreduce.inputs import CHANGED, Inputs
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 
@@ -22,6 +24,8 @@ from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 MAX_LINE_BYTES = 8 * 1024 * 1024
 # The first request reaches this far beyond the split's end, so that the last line seldom needs a second one.
 OVERSHOOT_BYTES = 16 * 1024
+# An empty row, or the line with which a spreadsheet names its separator.
+_NOT_A_HEADER = re.compile(r"[\s,;]*|sep=.")
 # Characters that a line may have, but that usually mean a file in another format.
 _SUSPICIOUS = {
     "\0": "NUL characters; if a part of it is binary or in UTF-16, convert that to UTF-8",
@@ -42,16 +46,19 @@ class Batch:
 class LineReader:
     """Reads the lines that begin in a split.
 
+    bucket:     the store, or the Inputs that the readers of one task share
     name:       what messages and `map` call the file
     bytes_read: how much of the file has been downloaded
     lines_read: how many lines the batches have had
     """
 
-    def __init__(self, inputs: Inputs, split: pb.Split, name: str, warn: Warn) -> None:
+    def __init__(
+        self, bucket: Bucket | Inputs, split: pb.Split, name: str, warn: Warn = ignore_warning
+    ) -> None:
         self.name = name
         self.bytes_read = 0
         self.lines_read = 0
-        self._inputs = inputs
+        self._inputs = bucket if isinstance(bucket, Inputs) else Inputs(bucket, split)
         self._split = split
         self._warn = warn
         self._start = split.start
@@ -66,6 +73,10 @@ class LineReader:
             for data in _with_last_line_joined(self._whole_lines(*self._open())):
                 lines = self._decode(data)
                 if self._split.skip_header and self._is_at_file_start:
+                    if lines and _NOT_A_HEADER.fullmatch(lines[0]):
+                        self._warn(
+                            f"the skipped line of {self.name} names no columns; remove any lines before the header"
+                        )
                     del lines[:1]
                     self._index += 1
                 if lines:

@@ -10,7 +10,7 @@ from operator import itemgetter, length_hint
 from typing import IO, Any
 
 from crosswind.system.orchestrator.mapreduce.encoding import Record, is_numpy
-from crosswind.system.orchestrator.mapreduce.errors import JobError, Warn
+from crosswind.system.orchestrator.mapreduce.errors import JobError, Warn, ignore_warning
 from crosswind.system.orchestrator.mapreduce.lines import Batch, LineReader
 from crosswind.system.orchestrator.mapreduce.pairs import group_counts, group_pairs, mapped
 from crosswind.system.orchestrator.mapreduce.program import USER_ERRORS, Key, Program, shown
@@ -51,7 +51,9 @@ def _memory_of(value: Any) -> int:
 class Mapper:
     """Maps lines, and keeps the pairs in memory until they are too many. Then it writes them to `spill_file`."""
 
-    def __init__(self, program: Program, reducers: int, spill_file: IO[bytes], warn: Warn) -> None:
+    def __init__(
+        self, program: Program, reducers: int, spill_file: IO[bytes], warn: Warn = ignore_warning
+    ) -> None:
         self._warn = warn
         self._program = program
         self._spills = RunFile(spill_file)

@@ -8,13 +8,15 @@ from operator import itemgetter
 from typing import IO
 
 from crosswind.system.orchestrator.mapreduce.encoding import Record
-from crosswind.system.orchestrator.mapreduce.errors import Warn
+from crosswind.system.orchestrator.mapreduce.errors import Warn, ignore_warning
 from crosswind.system.orchestrator.mapreduce.json_lines import output_line
 from crosswind.system.orchestrator.mapreduce.program import Program
 from crosswind.system.orchestrator.mapreduce.values import Caller
 
 
-def reduce_records(program: Program, records: Iterator[Record], output: IO[bytes], warn: Warn) -> int:
+def reduce_records(
+    program: Program, records: Iterator[Record], output: IO[bytes], warn: Warn = ignore_warning
+) -> int:
     """Write a line of JSON, `[key, value]`, for each result of `reduce`. Return their number. Raises JobError."""
     # The records are merged while `reduce` reads its values, so it could catch an error of the merge. Such an error
     # therefore only ends the records, and is raised afterwards.

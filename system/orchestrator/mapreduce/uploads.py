@@ -18,16 +18,25 @@ def upload_prefix(job_id: str) -> str:
     return f"uploads/{job_id}/"
 
 
+def input_prefix(job_id: str) -> str:
+    return f"{upload_prefix(job_id)}input/"
+
+
 def input_name(job_id: str, key: str) -> str:
     """Return the name of an input that is a whole object. Earlier releases uploaded each file as such an object."""
-    return key.removeprefix(f"{upload_prefix(job_id)}input/")
+    return key.removeprefix(input_prefix(job_id))
 
 
 def whole(info: ObjectInfo) -> pb.Split:
     return pb.Split(key=info.key, end=info.size_bytes, etag=info.etag)
 
 
-def cut(file: pb.Split, split_bytes: int) -> Iterator[pb.Split]:
+def cut(objects: Sequence[ObjectInfo], split_bytes: int) -> list[pb.Split]:
+    """Cut each of some uncompressed objects into splits."""
+    return [split for info in objects for split in cut_file(whole(info), split_bytes)]
+
+
+def cut_file(file: pb.Split, split_bytes: int) -> Iterator[pb.Split]:
     """Cut a whole file into equal splits of at most `split_bytes`. An empty file has none."""
     count = math.ceil(file.end / split_bytes)
     for index in range(count):

@@ -7,7 +7,7 @@ import pytest
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.by_hand.jobs.submission import Submission
 from crosswind.system.orchestrator.jobs import limits
-from tests.mapreduce.support import MemoryBucket
+from tests.mapreduce.support import MemoryBucket, run_job
 
 
 @pytest.fixture
@@ -69,3 +69,27 @@ def test_bad_input_is_refused_before_any_upload(bucket, monkeypatch, arguments, 
     with pytest.raises(ClusterError, match=expected):
         spec_of(bucket, *arguments)
     assert bucket.objects("uploads/") == []
+
+
+def test_a_local_file_does_not_get_the_name_of_an_object(bucket):
+    bucket.contents["a.txt"] = b"x"
+    spec = spec_of(bucket, "wordcount", "books/a.txt", "s3://data/a.txt")
+    assert [split.file.name or split.key for split in spec.splits] == ["books/a.txt", "a.txt"]
+
+
+def test_the_parent_of_a_link_is_that_of_its_target(bucket, tmp_path):
+    (tmp_path / "link").symlink_to("other/books")
+    spec = spec_of(bucket, "wordcount", "books/a.txt", "link/../books/a.txt")
+    assert spec.splits[1].file.name == "other/books/a.txt"
+
+
+def test_a_broken_link_is_named(bucket, tmp_path):
+    (tmp_path / "books/latest").symlink_to("gone")
+    with pytest.raises(ClusterError, match="books/latest is a broken link to gone"):
+        spec_of(bucket, "wordcount", "books")
+
+
+def test_a_log_that_was_empty_gives_no_later_lines(bucket, tmp_path):
+    log = tmp_path / "books/empty.txt"
+    job, _ = run_job(bucket, "records", log, on_upload=lambda *_: log.write_text("half a li"))
+    assert job.input_lines == 0
