@@ -1,0 +1,1 @@
+"""Hunts the orchestrator as if it were a user's system."""
