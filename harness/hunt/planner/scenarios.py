@@ -9,11 +9,14 @@ from crosswind.harness.hunt.planner.costs import SHORTEST_S, floor_to_tenths
 from crosswind.harness.hunt.planner.tally import Candidate, Tally
 from crosswind.harness.hunt.planner.workloads import choose_workloads
 from crosswind.nemesis import does_of
-from crosswind.nemesis.raft.fault import INTERVAL_S
 from crosswind.reports.hunt.journal import Mix
 
 # A run is judged only at its end, and its first violation hides later ones. But each run also costs a start.
 SCENARIOS_PER_RUN = 7
+# The time for one scenario with the recovery after it, and what the restarts of its nodes add. A scenario that gets no
+# turn needs another run, whereas spare time goes to those that have missed a step (benchmarks/black_box).
+_SCENARIO_S = 2.5
+_RESTARTS_S = 2.0
 # Raft's log is compared with the answers of these workloads, and a scenario can read exactly what it wrote.
 _WORKLOADS = ("append", "register")
 # The load rests during a scenario, so more of it would only make the logs longer. (operations a second, clients)
@@ -25,20 +28,23 @@ def scenarios_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], ma
     due = [
         (fault, nodes)
         for fault, nodes in candidates
-        if does_of(fault).is_scenario and tally.is_due(fault) and not tally.runs_without_effect[fault]
+        if does_of(fault).is_scenario and tally.is_due(fault) and fault not in tally.unproven
     ]
     if not due or max_s < SHORTEST_S:
         return None
 
-    # Those that need disks get a run of their own, so that a system that cannot use ours still gets the others.
+    # A system may be unable to use our disks. So the scenarios that need them come last, and share only one run.
     rng.shuffle(due)
     with_disks = [candidate for candidate in due if tally.space.alone[candidate].needs_disks]
     without_disks = [candidate for candidate in due if candidate not in with_disks]
-    chosen = (without_disks or with_disks)[:SCENARIOS_PER_RUN]
+    if without_disks and any(tally.uses[fault] for fault, _ in with_disks):
+        with_disks = []
+    chosen = [*without_disks, *with_disks][:SCENARIOS_PER_RUN]
     faults = tuple(fault for fault, _ in chosen)
     _, nodes = chosen[0]
 
-    wanted_s = len(faults) * INTERVAL_S * tally.space.system.pace
+    restarts_s = sum(_RESTARTS_S for fault in faults if does_of(fault).restarts)
+    wanted_s = len(faults) * _SCENARIO_S * tally.space.system.pace + restarts_s
     rate, clients = _LOAD
     return Mix(
         workload=choose_workloads(tally, rng, faults, nodes, max_workloads=1, preferred=_WORKLOADS),

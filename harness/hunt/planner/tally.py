@@ -61,6 +61,8 @@ class Tally:
         # The workloads, faults and load variations that a run has really tested.
         self.tried: set[str] = set()
         self.effective_in_pairs: set[str] = set()
+        # The faults that have had a turn without a proven effect, even if a stall may have been the reason.
+        self.unproven: set[str] = set()
         # The deep runs that have been given a second chance after an unknown verdict.
         self._retried: set[Candidate] = set()
 
@@ -201,6 +203,7 @@ class Tally:
             self.has_calibrated = True
         if run_type == "deep" and outcome.ending == "no" and mix.nemeses != CALM:
             self.deep_finds += 1
+        self.unproven.update(outcome.unproven)
         # A fault may have had no effect only because the machine stalled, or because of the other fault in its pair.
         # So neither a stalled run nor a pair run counts against a fault.
         if not outcome.stall_s and not mix.turns:
@@ -342,7 +345,10 @@ def suspects_maintenance(name: Name) -> bool:
 def type_of(mix: Mix) -> str:
     if mix.turns:
         return "pairs"
-    return "broad" if mix.back_to_back and len(mix.nemeses) > 1 else "deep"
+    if not mix.back_to_back or len(mix.nemeses) == 1:
+        return "deep"
+    # A run of scenarios is no substitute for a broad run, which tries the other faults.
+    return "scenarios" if all(does_of(fault).is_scenario for fault in mix.nemeses) else "broad"
 
 
 def single_faults(mix: Mix) -> tuple[str, ...]:
