@@ -45,6 +45,10 @@ _WRITE = """func (s *State) write() {
 
 """
 _WITH_WRITE = Edit("state.go", _SAVE, _WRITE + _SAVE)
+_SAVE_BEGINS = "func (s *State) save() {\n"
+_SAVE_WITHIN_LOG = Edit(
+    "state.go", _SAVE_BEGINS, _SAVE_BEGINS + "\ts.saved = min(s.saved, s.lastIndex()+1)\n"
+)
 _PROPOSE = "\ts.waiting[s.raft.propose(entry)] = done\n"
 _LOCAL_READ = """	if entry.Method == http.MethodGet && s.raft.log[s.raft.commitIndex].Term == s.raft.term {
 		defer s.raft.Unlock()
@@ -123,6 +127,11 @@ BUGS = (
             Edit("raft.go", _ADVANCE, _MATCHES_ALL + _ADVANCE),
         ],
         twin=[_PATIENT_CALLS],
+    ),
+    Bug(
+        "repaired-restarts",
+        "a log is truncated only in memory",
+        [Edit("state.go", "\ts.saved = min(s.saved, from)\n", ""), _SAVE_WITHIN_LOG],
     ),
     Bug(
         "deposed-read",

@@ -18,9 +18,14 @@ from crosswind.system.loading import word_of
 from tests.required import lacking
 from tests.systems.stores.described import Quorum
 
-# {scenario: a bug of the orchestrator that it shows}, for what the tutorial's store does not have: snapshots, and
-# reads that bypass the log.
-MUTANTS = {"late-snapshot": "old-snapshot", "late-ack": "old-answers", "new-leader-read": "early-read"}
+# {scenario: a bug of the orchestrator that it shows}, for what the tutorial's store does not have: snapshots, a cache
+# of entries, and reads that bypass the log.
+MUTANTS = {
+    "late-snapshot": "old-snapshot",
+    "late-ack": "old-answers",
+    "new-leader-read": "early-read",
+    "repaired-leads": "stale-cache",
+}
 # A scenario that misses a step begins again, but a busy machine can spoil all its attempts.
 SEEDS = (1, 2, 3)
 

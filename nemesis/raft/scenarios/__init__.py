@@ -2,6 +2,7 @@
 
 votes.py     a term has one leader, because each node votes once, and only votes of that term count (5.2)
 logs.py      a leader has all committed entries, because a majority keeps them, and votes for no lesser log (5.3, 5.4)
+repairs.py   logs that agree on an entry agree on all before it, because a replaced entry is gone for good (5.3)
 clients.py   a client gets an answer only from a node that still leads, and only for its own entry (8)
 steps.py     the steps that several of them share
 """
@@ -9,7 +10,7 @@ steps.py     the steps that several of them share
 from __future__ import annotations
 
 from crosswind.nemesis.raft.scenario import Scenario
-from crosswind.nemesis.raft.scenarios import clients, logs, votes
+from crosswind.nemesis.raft.scenarios import clients, logs, repairs, votes
 
 SCENARIOS = (
     Scenario.of(votes.voter_restarts, "kill"),
@@ -25,6 +26,8 @@ SCENARIOS = (
     Scenario.of(logs.deposed_append),
     Scenario.of(logs.leads_again),
     Scenario.of(logs.late_snapshot),
+    Scenario.of(repairs.repaired_leads),
+    Scenario.of(repairs.repaired_restarts, "kill"),
     Scenario.of(clients.deposed_read),
     Scenario.of(clients.late_ack),
     Scenario.of(clients.replaced_entry),

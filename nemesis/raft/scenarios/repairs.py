@@ -1,0 +1,62 @@
+"""Scenarios in which an entry could come back after a leader has replaced it (Raft's paper, 5.3)."""
+
+from __future__ import annotations
+
+from crosswind.nemesis.raft.cluster import Elected, RaftCluster
+from crosswind.nemesis.raft.scenarios.steps import strand_entries
+
+
+async def repaired_leads(raft: RaftCluster) -> None:
+    """Replace an entry of a deposed leader, and let it lead a node that lacks that index.
+
+    If a cache still has the replaced entry, the logs differ.
+    """
+    successor = await _replace_entry_of_leader(raft)
+    await _lead_from_repaired_log(raft, successor.voter)
+
+
+async def repaired_restarts(raft: RaftCluster) -> None:
+    """Replace an entry of a deposed leader, kill it, and let it lead a node that lacks that index.
+
+    If it has truncated its log only in memory, the replaced entry is back.
+    """
+    successor = await _replace_entry_of_leader(raft)
+    await raft.crash(raft.leader)
+    await raft.start(raft.leader)
+    await _lead_from_repaired_log(raft, successor.voter)
+
+
+async def _replace_entry_of_leader(raft: RaftCluster) -> Elected:
+    """Let a successor commit another entry at the leader's last index, without the third node. Then isolate it."""
+    await strand_entries(raft, 1)
+    successor = await raft.elect(*raft.followers)
+    raft.connect(successor.leader, raft.leader)
+    await raft.commit(successor.leader)
+    await raft.expect(
+        "the old leader accepts another entry at that index",
+        "append-reply",
+        sender=raft.leader,
+        where=raft.has_new_entry,
+    )
+    raft.isolate(successor.leader)
+    return successor
+
+
+async def _lead_from_repaired_log(raft: RaftCluster, follower: str) -> None:
+    elected = await raft.elect(raft.leader, by=follower)
+    raft.connect(raft.leader, follower)
+    raft.read(raft.leader)
+    # Some leaders repair a follower's log only when they have a new entry for it.
+    raft.write(raft.leader)
+    await raft.expect(
+        "the old leader sends the entry at that index",
+        "append",
+        sender=raft.leader,
+        to=follower,
+        where=lambda append: (
+            append.term == elected.term
+            and append.body.prev_log_index <= raft.last_index
+            and raft.has_new_entry(append)
+        ),
+    )
+    await raft.wait_for_clients()
