@@ -25,7 +25,7 @@ $(VENV)/.run: pyproject.toml constraints.txt scripts/setup.sh
 nemesis: $(VENV)/.run ## test the orchestrator under faults: in the simulator, and on local processes
 	$(BIN)/pytest -m nemesis -n 2
 
-nemesis-docker: setup ## the same real runs, and one with delays, in containers (needs a Docker engine: make engine)
+nemesis-docker: setup ## the real runs in containers, with delays in place of the scenarios (needs a Docker engine: make engine)
 	@$(COMPOSE) build
 	$(BIN)/pytest -m nemesis --cluster=docker
 

@@ -47,7 +47,7 @@ from crosswind.nemesis.process.slow_node import SlowNode
 from crosswind.nemesis.process.stop import Stop
 from crosswind.nemesis.process.trigger import Trigger
 from crosswind.nemesis.process.workers import Workers
-from crosswind.nemesis.raft.fault import ALL_SCENARIOS, EACH_SCENARIO
+from crosswind.nemesis.raft.fault import ALL_SCENARIOS, EACH_SCENARIO, QUICK_SCENARIOS
 from crosswind.nemesis.swarm import Swarm
 
 _ALL: tuple[Nemesis, ...] = (
@@ -74,6 +74,7 @@ _ALL: tuple[Nemesis, ...] = (
     SlowNode(),
     Swarm(),
     ALL_SCENARIOS,
+    QUICK_SCENARIOS,
     *EACH_SCENARIO,
 )
 
@@ -94,7 +95,7 @@ def does_of(word: str) -> Does:
 
 def listed_faults(names: Iterable[str]) -> str:
     """Join the names of faults for a message. `raft` stands for its scenarios, which would double the list."""
-    scenarios = {nemesis.name for nemesis in EACH_SCENARIO}
+    scenarios = {nemesis.name for nemesis in (QUICK_SCENARIOS, *EACH_SCENARIO)}
     return ", ".join(name for name in names if name not in scenarios)
 
 

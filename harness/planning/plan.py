@@ -39,7 +39,7 @@ from crosswind.nemesis import AIMABLE, NEMESES
 from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
 from crosswind.nemesis.own import OwnFault
 from crosswind.nemesis.pairs import OTHERS, Pair, is_aimed, kinds_in, ways, why_not
-from crosswind.nemesis.raft.fault import ALL_SCENARIOS, Scenarios
+from crosswind.nemesis.raft.fault import Scenarios
 from crosswind.nemesis.raft.scenario import marked
 from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
@@ -435,11 +435,12 @@ class Plan:
         return {name: self._built_in_fault(name) for name in built_in} | self._user_faults()
 
     def _built_in_fault(self, name: str) -> Nemesis:
-        if name == ALL_SCENARIOS.name:
+        nemesis = self.subject.nemesis(name)
+        if isinstance(nemesis, Scenarios) and nemesis.does.mixes:
             return playable_scenarios(
-                self.subject.not_promised, self.pace, is_simulated=self.cluster == SIMULATOR
+                nemesis, self.subject.not_promised, self.pace, is_simulated=self.cluster == SIMULATOR
             )
-        return self.subject.nemesis(name)
+        return nemesis
 
     def _user_faults(self) -> dict[str, Nemesis]:
         loaded = [_load_user_fault(reference) for reference in self.nemeses if is_own(reference)]

@@ -9,12 +9,14 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.harness.errors import PlanError
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import Nemesis
-from crosswind.nemesis.raft.fault import ALL_SCENARIOS, VOTERS
+from crosswind.nemesis.raft.fault import VOTERS, Scenarios
 from crosswind.nemesis.raft.scenario import Crash
 
 
-def playable_scenarios(not_promised: Collection[str], pace: float, *, is_simulated: bool) -> Nemesis:
-    """Return the nemesis `raft`, without the scenarios whose crashes the system or the machine does not allow."""
+def playable_scenarios(
+    mix: Scenarios, not_promised: Collection[str], pace: float, *, is_simulated: bool
+) -> Nemesis:
+    """Return a mix without the scenarios whose crashes the system or the machine does not allow."""
     obstacles: dict[Crash, str] = {}
     if "kill" in not_promised:
         obstacles["kill"] = "the system's class has kill in not_promised"
@@ -23,7 +25,7 @@ def playable_scenarios(not_promised: Collection[str], pace: float, *, is_simulat
         obstacles["power-off"] = "the system's class has power-off in not_promised"
     elif not is_simulated and (problem := _problem_with_disks()):
         obstacles["power-off"] = problem
-    scenarios = ALL_SCENARIOS.without(obstacles)
+    scenarios = mix.without(obstacles)
     scenarios.usual_time_s *= pace  # Without --time-limit, a run plays each of them.
     return scenarios
 

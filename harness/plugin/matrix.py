@@ -22,6 +22,7 @@ from crosswind.harness.search.short_sweep import ShortSweep
 from crosswind.harness.search.sweep import Campaign
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Aimed
+from crosswind.nemesis.raft.fault import QUICK_SCENARIOS, VOTERS
 from crosswind.system.orchestrator.mutants import resolve
 
 # {a field of Plan: the value that the user has given}. These values override those of the matrix.
@@ -52,6 +53,8 @@ RUNS = (
 )
 # On local processes, delays have found nothing that the other runs miss. In containers they also test the gateway.
 RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))
+# Scenarios bring about what random faults seldom do. All of them would take a minute, so this run has the quick ones.
+SCENARIOS_RUN = DefaultRun("append", (QUICK_SCENARIOS.name,), QUICK_SCENARIOS.usual_time_s, 600)
 # This fault takes the place of one that the cluster or the machine does not allow.
 FALLBACK = "kill"
 
@@ -78,7 +81,12 @@ def add_matrix(selection: Selection, options: Options) -> None:
     base = Plan("append", ("none",), **options)
     if "cluster" not in options or base.cluster == SIMULATOR:
         _add_sweeps(selection, options)
-    for offset, run in enumerate(RUNS_IN_CONTAINERS if base.cluster == "docker" else RUNS):
+    runs = list(RUNS_IN_CONTAINERS if base.cluster == "docker" else RUNS)
+    if obstacle := _obstacle_to_scenarios(base):
+        selection.left_out.append(f"the scenarios: {obstacle}")
+    else:
+        runs.append(SCENARIOS_RUN)
+    for offset, run in enumerate(runs):
         _add_run(selection, run, replace(base, seed=base.seed + offset), options)
 
 
@@ -139,6 +147,15 @@ def _obstacle(fault: str, base: Plan) -> str | None:
         except ClusterError as error:
             return str(error)
     return None
+
+
+def _obstacle_to_scenarios(base: Plan) -> str | None:
+    """Return why no scenario can be played on the cluster of `base`, or None if they can."""
+    if base.nodes != VOTERS:
+        return f"they need exactly {VOTERS} nodes"
+    if base.cluster == "local" and os.environ.get("TLS_DIR"):
+        return "encrypted messages cannot be read"
+    return _obstacle(QUICK_SCENARIOS.name, base)
 
 
 def _raft_plan(seed: int) -> Plan:

@@ -37,6 +37,8 @@ TIMEOUT_MS = 3_000
 RETRIES_WITHIN_TIMEOUTS = 2.0
 # A hunt plays each scenario early. With the usual weight, so many of them would crowd the other faults out afterwards.
 HUNT_WEIGHT = 1.0
+# These scenarios restart no node, and show bugs that short runs of random faults often miss (benchmarks/matrix).
+QUICK = ("shorter-log", "late-append", "repaired-leads", "late-ack", "new-leader-read")
 
 
 class Scenarios(BaseNemesis):
@@ -71,8 +73,7 @@ class Scenarios(BaseNemesis):
         self.does = Does(
             harms, restarts="kill" in needs, mixes=is_mix, is_scenario=True, hunt_weight=HUNT_WEIGHT
         )
-        summary = "plays each `raft-` scenario in turn" if is_mix else _as_clause(scenarios[0].summary)
-        self.about = About(summary, "the messages of each step")
+        self.about = About(_summary_of(scenarios), "the messages of each step")
 
     def without(self, obstacles: Mapping[Crash, str]) -> Scenarios:
         """Return the nemesis without the scenarios that end nodes in these ways. obstacles: {kind of crash: why not}"""
@@ -196,9 +197,15 @@ def _step_facts(reached: Reached) -> Facts:
     }
 
 
-def _as_clause(sentence: str) -> str:
+def _summary_of(scenarios: Sequence[Scenario]) -> str:
+    if tuple(scenarios) == SCENARIOS:
+        return "plays each `raft-` scenario in turn"
+    if len(scenarios) > 1:
+        return "plays " + ", ".join(f"`{scenario.name}`" for scenario in scenarios)
+    sentence = scenarios[0].summary
     return sentence[:1].lower() + sentence[1:].removesuffix(".")
 
 
 ALL_SCENARIOS = Scenarios(NAME, SCENARIOS)
+QUICK_SCENARIOS = Scenarios(f"{NAME}-quick", [scenario for scenario in SCENARIOS if scenario.name in QUICK])
 EACH_SCENARIO = tuple(Scenarios(f"{NAME}-{scenario.name}", [scenario]) for scenario in SCENARIOS)

@@ -13,6 +13,7 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.harness.search.probe import probe
 from crosswind.harness.search.replay import replay
+from crosswind.nemesis.raft.fault import ALL_SCENARIOS
 from crosswind.nemesis.raft.scenarios import SCENARIOS
 from crosswind.system.loading import word_of
 
@@ -158,6 +159,6 @@ def test_five_nodes_are_refused():
 )
 def test_crashes_that_are_not_possible_are_left_out_with_a_reason(not_promised, problem, needs, monkeypatch):
     monkeypatch.setattr(planning, "_problem_with_disks", lambda: problem)
-    nemesis = planning.playable_scenarios(not_promised, 1.0, is_simulated=False)
+    nemesis = planning.playable_scenarios(ALL_SCENARIOS, not_promised, 1.0, is_simulated=False)
     assert nemesis.needs & {"kill", "disk"} == needs
     assert ("follower-loses-power" in nemesis.left_out) == ("disk" not in needs)
