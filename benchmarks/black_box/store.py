@@ -28,6 +28,8 @@ CLUSTER_ID = "black-box"
 TIMEOUT_S = 1.8
 # The scenario `late-snapshot` writes 120 entries, and needs a snapshot among them.
 SNAPSHOT_ENTRIES = 100
+# The scenario `figure-eight` needs an old entry that travels without the new leader's empty one.
+ENTRIES_PER_MESSAGE = 1
 # The service promises to apply a command once, however often it arrives. So one command in this many is sent again.
 RESEND_EVERY = 5
 
@@ -86,6 +88,7 @@ class ControlPlane(System):
             "DATA_DIR": ".",
             "EVENT_LOG": "off",
             "RAFT_SNAPSHOT_ENTRIES": str(SNAPSHOT_ENTRIES),
+            "RAFT_MAX_BATCH": str(ENTRIES_PER_MESSAGE),
         }
         return Start(command, env=env)
 

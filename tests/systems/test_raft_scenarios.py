@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 import crosswind
+from benchmarks.black_box import store as black_box
 from benchmarks.raft_store.__main__ import build as build_hashicorp
 from benchmarks.raft_store.recorded import RecordedStore
 from benchmarks.scenarios.bugs import BUGS, build
@@ -78,6 +79,17 @@ def test_the_orchestrators_bug_is_found(scenario, tmp_path, monkeypatch):
     assert Validity.NO in validities(
         "orchestrator", scenario, workload="append", mutant=MUTANTS[scenario], snapshot_entries=40
     )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("mutant", "expected"), [("figure-eight", Validity.NO), (None, Validity.YES)])
+def test_figure_eight_holds_back_what_a_leader_sends_behind_the_old_entry(
+    mutant, expected, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(black_box.MUTANT, mutant or "")
+    verdicts = validities(black_box.__file__, "figure-eight")
+    assert next((validity for validity in verdicts if validity is not Validity.VACUOUS), None) is expected
 
 
 @pytest.mark.long

@@ -75,15 +75,16 @@ async def figure_eight(raft: RaftCluster) -> None:
         return append.term == third.term and begins_before_it and raft.has_new_entry(append)
 
     raft.connect(first, voter)
-    raft.hold("append", sender=first, where=brings_old_entry)
+    # A leader may send its own entry right behind the old one, so all later requests wait too.
+    raft.hold("append", sender=first, where=lambda _: raft.sent("append", to=voter, where=brings_old_entry))
     append = await raft.expect(
         "the first leader sends its old entry again", "append", to=voter, where=brings_old_entry
     )
     # This is how most systems rule the case out: a new leader adds an empty entry, and sends both at once.
-    raft.require(
-        "the old entry travels without one of the new term", not has_own_entry(append), is_chance=False
-    )
-    raft.cut("append", sender=first, where=has_own_entry)
+    step = "the old entry travels without one of the new term"
+    raft.require(step, not has_own_entry(append), is_chance=False)
+    companions = raft.sent("append", where=lambda other: other.parcel is append.parcel)
+    raft.require(step, not any(map(has_own_entry, companions)))
     reply = await raft.answer("a majority has the old entry", append)
     raft.require("a majority has the old entry", reply.body.success)
     await raft.watch_for(
