@@ -5,6 +5,7 @@ By default, PySyncObj keeps its log only in memory. So acknowledged writes are l
 
     pytest --system=pysyncobj --workload=append --nemesis=kill             # fails
     pytest --system=pysyncobj:Journaled --workload=append --nemesis=kill   # files for log and snapshot: usually passes
+    pytest --system=pysyncobj:Recorded --nemesis=partition                 # also checks Raft's messages
 
 To test another version than the installed one:
 
@@ -14,17 +15,21 @@ To test another version than the installed one:
 
 from __future__ import annotations
 
+import io
 import json
 import os
+import pickle
 import socket
 import socketserver
 import sys
-from collections.abc import Sequence
+import zlib
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from crosswind.system.interface import Fail, Network, Node, System
+from crosswind.system.raft import Raft, Readable
 
 # Answers that say that a request never reached the log.
 REFUSED = ("QUEUE_FULL", "MISSING_LEADER")
@@ -44,7 +49,7 @@ class PySyncObj(System):
     )
     journal = ""
     snapshot_entries = 100  # PySyncObj's default is 5,000
-    maintenance = ("compact",)
+    maintenance: tuple[str, ...] = ("compact",)
     not_promised: tuple[str, ...] = ("kill", "stop", "power-off", "crash-point", "bare-majority", "disk")
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
@@ -113,6 +118,51 @@ class Journaled(PySyncObj):
 
     journal = "journal"
     not_promised = ()
+
+
+class _DataUnpickler(pickle.Unpickler):
+    """A reader of pickles that hold only plain data. It imports nothing, and calls nothing that a pickle names."""
+
+    def find_class(self, module: str, name: str) -> Callable[..., bytes]:
+        # Protocol 2 has no type for bytes, and writes them as one of these two calls.
+        if (module, name) == ("_codecs", "encode"):
+            return lambda text, _encoding: str.encode(text, "latin1")
+        if (module, name) == ("__builtin__", "bytes"):
+            return lambda: b""
+        raise pickle.UnpicklingError(f"expected plain data, but got {module}.{name}")
+
+
+def decode(stream: Readable) -> dict[str, Any] | None:
+    """Read one message between two nodes, which is a compressed pickle after its length."""
+    size = int.from_bytes(stream.read(4), sys.byteorder)
+    message = _DataUnpickler(io.BytesIO(zlib.decompress(stream.read(size)))).load()
+    match message:
+        case {"type": "request_vote"}:
+            return dict(message)
+        case {"type": "response_vote"}:  # A node that refuses its vote sends nothing.
+            return {**message, "vote_granted": True}
+        case {"type": "append_entries", "entries": entries}:
+            named = [{"command": command, "index": index, "term": term} for command, index, term in entries]
+            return {**message, "entries": named}
+        case {"type": "append_entries"}:
+            raise ValueError("a snapshot or a large entry comes in pieces, which are not read")
+        case {"type": "next_node_idx", "next_node_idx": next_index}:
+            return {"type": "next_node_idx", "success": message["success"], "match_index": next_index - 1}
+    return None
+
+
+class Recorded(Journaled):
+    """PySyncObj with its messages checked against Raft's rules. It takes no snapshots, since `decode` reads none."""
+
+    snapshot_entries = 1_000_000
+    maintenance = ()
+    raft = Raft(
+        decode=decode,
+        duplex=True,
+        port="raft",
+        calls={"next_node_idx": "AppendEntriesReply"},
+        fields={"success": "success"},  # Although this reply has no term, it is more than a receipt.
+    )
 
 
 def serve(

@@ -34,6 +34,7 @@ class Raft:
     operation:     gets an entry's fields, and returns the Client's method and its arguments, or None
     decode:        for another format: reads one message, and returns its fields, or None if it is not Raft's
     in_order:      whether each request on a stream gets one reply, in the order of the requests
+    duplex:        whether both ends of a connection send requests, so that a reply is known only by its fields
     port:          the name of the only port that carries Raft. By default all traffic between nodes is read
     voters:        the nodes that vote, if there are others, such as learners
     fixed_members: False if the system changes its voters by itself, for example because nodes join one by one
@@ -49,3 +50,4 @@ class Raft:
     port: str | None = None
     voters: Sequence[str] | None = None
     fixed_members: bool = True
+    duplex: bool = False

@@ -137,6 +137,36 @@ class Conversation:
         return Read(kind, body, self._request_count, str(values["sender"]) if "sender" in values else None)
 
 
+class DuplexConversation(Conversation):
+    """The messages of a connection on which both ends send requests. No reply is paired with its request."""
+
+    def __init__(self, mapping: FieldMapping, bodies: Bodies) -> None:
+        super().__init__(mapping, bodies, in_order=False)
+        # {whether the server sent it: the term of that end's latest AppendEntries}
+        self._append_terms = {False: 0, True: 0}
+
+    def read(self, is_reply: bool, call: Call) -> Read | None:
+        """Return the message in a call. Here `is_reply` only tells that the server sent it."""
+        if not call.is_stream or call.problem:
+            return super().read(is_reply, call)
+        message = None if self._mapping.ignores(call.name) else self._map(call)
+        if message is None:
+            return None
+
+        body = message.body
+        if isinstance(body, AppendEntries):
+            self._append_terms[is_reply] = body.term
+        elif isinstance(body, AppendEntriesReply):
+            if body.success and body.match_index is None:
+                raise Unclear(
+                    "a reply does not say which entries it acknowledges; name its match_index in Raft(…, fields=…)"
+                )
+            if not body.term:
+                # The leader cannot tell the reply's term either, so it counts the reply for its latest one.
+                return message._replace(body=replace(body, term=self._append_terms[not is_reply]))
+        return message
+
+
 def _paired(reply: Read, request: Read) -> Read:
     """Return the reply with the number of its request."""
     body = reply.body

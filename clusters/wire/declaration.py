@@ -40,6 +40,8 @@ class Declaration:
         _check_corrections("calls", raft.calls, CALLS)
         _check_function("operation", raft.operation, "an entry")
         _check_function("decode", raft.decode, "a stream")
+        if raft.duplex and raft.in_order:
+            raise ClusterError("Raft: `duplex` pairs no reply with a request; give either it or `in_order`")
 
         raft_ports: dict[str, int | None] = dict.fromkeys(ports)
         if raft.port is not None:

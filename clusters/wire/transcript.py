@@ -12,7 +12,7 @@ from itertools import islice
 from crosswind._raft_messages import AppendEntries, End, Gap, Line, Message, Setup
 from crosswind.clusters.machine import capture
 from crosswind.clusters.wire.bodies import Bodies
-from crosswind.clusters.wire.conversation import Conversation, Read
+from crosswind.clusters.wire.conversation import Conversation, DuplexConversation, Read
 from crosswind.clusters.wire.declaration import Declaration
 from crosswind.clusters.wire.decoders.call import Call, Decoder, Unreadable
 from crosswind.clusters.wire.interception import Interception
@@ -152,8 +152,14 @@ class Transcript:
                 time_ns,
                 reports_passing,
                 self._declaration.new_decoder(),
-                Conversation(self.mapping, self._bodies, in_order=self._declaration.raft.in_order),
+                self._new_conversation(),
             )
+
+    def _new_conversation(self) -> Conversation:
+        raft = self._declaration.raft
+        if raft.duplex:
+            return DuplexConversation(self.mapping, self._bodies)
+        return Conversation(self.mapping, self._bodies, in_order=raft.in_order)
 
     def _decode(self, connection: _Connection, is_reply: bool, time_ns: int, data: bytes) -> None:
         if connection.decoder is None:
