@@ -347,7 +347,7 @@ def _search(
         shared.team.begin([source.case for source in work.sources], shared.progress)
         late_watch = LateWatch(shared, work.sources)
         try:
-            _run_trials(shared, work, jobs, late_watch)
+            _run_trials(shared, work, jobs, late_watch, has_jobs=job_count > 1)
         finally:
             shared.progress.limits.lift()
             _close_sources(shared, work, start_s)
@@ -362,9 +362,11 @@ def _search(
     result.finished = True
 
 
-def _run_trials(shared: Shared, work: _Work, jobs: Jobs, late_watch: LateWatch) -> None:
+def _run_trials(shared: Shared, work: _Work, jobs: Jobs, late_watch: LateWatch, *, has_jobs: bool) -> None:
     """Run the queue, and then the watch for late work. Raises Stopped if the time limit leaves trials out."""
     all_sources: list[Source] = [*work.rehearsals.values(), *work.sources]
+    # Jobs go on with a case whose watch is still due, and fail_fast asks for the first finding as soon as possible.
+    watches_at_once = has_jobs or shared.progress.limits.fail_fast
     search = TrialSearch(
         all_sources,
         shared.result.seed,
@@ -373,6 +375,7 @@ def _run_trials(shared: Shared, work: _Work, jobs: Jobs, late_watch: LateWatch) 
         has_time=late_watch.leaves_time,
         # A race that is learned after a fault needs a restart first, to end the timers of that fault.
         grouped=[source for source in work.sources if not source.is_race],
+        can_postpone=lambda seconds: not watches_at_once and late_watch.can_postpone(seconds),
     )
     search.run()
     late_watch.run()

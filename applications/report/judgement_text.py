@@ -78,6 +78,11 @@ def found_line(finding: Finding) -> str:
     return visible(f"{status} {finding.rule}: {finding.sentence}")
 
 
+def provisional_line(finding: Finding) -> str:
+    """Return the line that announces a difference which the application may yet repair."""
+    return visible(f"PROVISIONAL {finding.rule}: {finding.sentence}")
+
+
 def merged(result: Judgement) -> list[str]:
     """Return sentences that say how many cases were skipped as unnecessary, and why.
 

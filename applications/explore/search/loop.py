@@ -9,9 +9,11 @@ from collections.abc import Callable, Iterable, Sequence
 from crosswind.applications.explore.running.attempt import Attempt, Plan
 from crosswind.applications.explore.search.jobs import Jobs
 from crosswind.applications.explore.search.progress import Progress
-from crosswind.applications.explore.search.queue import Queue, Round, Source
+from crosswind.applications.explore.search.queue import Queue, Round, Source, WatchingSource
 from crosswind.applications.report.text import REPEAT, UNCONFIRMED
 from crosswind.applications.results.result import Outcome
+
+_UNWATCHED = "it came back when it was repeated, but the search ended before the watch for a repair"
 
 
 class TrialSearch:
@@ -21,6 +23,8 @@ class TrialSearch:
 
     has_time: tells whether another trial may begin. If not, the search ends once the trials under way are settled
     grouped:  see `Queue`
+    can_postpone: tells whether watches of so many seconds still fit after another trial. If so, they wait until the
+              other sources have had their first round. It must say no if there are jobs
     """
 
     def __init__(
@@ -32,7 +36,9 @@ class TrialSearch:
         *,
         has_time: Callable[[], bool] = lambda: True,
         grouped: Sequence[Source] = (),
+        can_postpone: Callable[[float], bool] = lambda seconds: False,
     ) -> None:
+        self._can_postpone = can_postpone
         self._has_time = has_time
         self._seed = seed
         self._queue = Queue(sources, seed, grouped)
@@ -43,6 +49,8 @@ class TrialSearch:
         # The trials that this process has yet to finish, and the latest attempt at each.
         self._unsettled: deque[tuple[Source, Plan]] = deque()
         self._attempts: dict[Plan, Attempt] = {}
+        # The confirmed failures that wait for their watch. Their sources are not in the queue.
+        self._provisional: deque[tuple[WatchingSource, Plan]] = deque()
 
     @property
     def has_trials_left(self) -> bool:
@@ -65,6 +73,11 @@ class TrialSearch:
 
     def _step(self, before: float) -> bool:
         """Do the next piece of work, for a round earlier than `before`. Return False if none is left."""
+        if self._provisional and not self._unsettled and not self._watches_can_wait():
+            self._watch(*self._provisional[0])
+            self._provisional.popleft()
+            return True
+
         jobs = self._jobs
         # A trial that a job is running may reveal trials of earlier rounds, so the last round must wait for it.
         if any(not plan.assumption for plan in self._plans_at_jobs):
@@ -84,7 +97,7 @@ class TrialSearch:
             self._settle(*self._unsettled[0])
             self._unsettled.popleft()
         else:
-            return False
+            return bool(self._provisional)
         return True
 
     def _begin(self, source: Source) -> None:
@@ -121,11 +134,32 @@ class TrialSearch:
                 attempt.trial.notes.append(REPEAT)
             elif attempt.trial.outcome is Outcome.FAIL:
                 attempt = source.confirm(plan, attempt)
-            if attempt.trial.outcome is Outcome.FAIL:
-                self._confirmed_symptoms |= source.symptoms(attempt.trial)
-            del self._attempts[plan]
-            source.learn(plan, attempt)
+                if isinstance(source, WatchingSource) and (cost_s := source.watch_cost_s(attempt)):
+                    # The time that is kept for earlier failures is theirs, so a new one waits behind them.
+                    if self._provisional or self._watches_can_wait(cost_s):
+                        source.postpone_watch(attempt)
+                        self._attempts[plan] = attempt
+                        self._provisional.append((source, plan))
+                        return  # `_watch` puts the source back
+                    attempt = source.watch(plan, attempt)
+            self._record(source, plan, attempt)
         self._queue.put(source)
+
+    def _watches_can_wait(self, new_cost_s: float = 0.0) -> bool:
+        """Tell whether another trial of the first round may go before the watches of all provisional failures."""
+        cost_s = sum(source.watch_cost_s(self._attempts[plan]) for source, plan in self._provisional)
+        return self._queue.has_first_round and self._has_time() and self._can_postpone(cost_s + new_cost_s)
+
+    def _watch(self, source: WatchingSource, plan: Plan) -> None:
+        with source.working():
+            self._record(source, plan, source.watch(plan, self._attempts[plan]))
+        self._queue.put(source)
+
+    def _record(self, source: Source, plan: Plan, attempt: Attempt) -> None:
+        if attempt.trial.outcome is Outcome.FAIL:
+            self._confirmed_symptoms |= source.symptoms(attempt.trial)
+        del self._attempts[plan]
+        source.learn(plan, attempt)
 
     def _is_repeat(self, source: Source, attempt: Attempt) -> bool:
         """Tell whether a trial has failed only with symptoms that are confirmed already."""
@@ -136,6 +170,11 @@ class TrialSearch:
 
     def _keep_unconfirmed(self) -> None:
         """Record the failures that the search had no time to confirm."""
+        for watching_source, plan in self._provisional:
+            if attempt := self._attempts.get(plan):
+                attempt.trial.outcome = Outcome.FLAKY
+                attempt.trial.notes.append(_UNWATCHED)
+                watching_source.learn(plan, attempt)
         for source, plan in self._unsettled:
             attempt = self._attempts.get(plan)
             if attempt and attempt.trial.outcome is Outcome.FAIL and not attempt.host_problem:

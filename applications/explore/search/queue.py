@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from enum import IntEnum
 from random import Random
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from crosswind.applications.explore.running.attempt import Attempt, Plan
 from crosswind.applications.results.result import Trial
@@ -68,6 +68,20 @@ class Source(Protocol):
         """Return the block within which the search calls the other methods. It may catch errors of this source."""
 
 
+@runtime_checkable
+class WatchingSource(Source, Protocol):
+    """A source whose confirmed failures are provisional, until a watch has shown that nothing repairs them."""
+
+    def watch_cost_s(self, confirmed: Attempt) -> float:
+        """Estimate how long `watch` takes, or return 0 if the attempt needs no watch."""
+
+    def postpone_watch(self, confirmed: Attempt) -> None:
+        """Announce a provisional failure. The search takes no trial from this source until it has called `watch`."""
+
+    def watch(self, plan: Plan, confirmed: Attempt) -> Attempt:
+        """Give the application time to repair what `confirm` has last returned. Return the attempt that counts."""
+
+
 class Queue:
     """Chooses the source of the next trial. grouped: the sources that take each turn before the others"""
 
@@ -84,6 +98,12 @@ class Queue:
 
     def __bool__(self) -> bool:
         return bool(self._heap)
+
+    @property
+    def has_first_round(self) -> bool:
+        """Tell whether a source in the queue has a trial of the first round."""
+        rounds = (self._sources[index].due() for index in self._waiting)
+        return any(number is not None and number <= END_OF_FIRST_ROUND for number in rounds)
 
     def put(self, source: Source) -> None:
         """Add a source if it has a trial, and is not in the queue yet."""

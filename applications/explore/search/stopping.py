@@ -112,7 +112,7 @@ class Limits:
         self, fail_fast: bool, time_limit_s: float | None, grace_s: float = 0.0, began_s: float | None = None
     ) -> None:
         self.grace_s = grace_s
-        self._fail_fast = fail_fast
+        self.fail_fast = fail_fast
         self._time_limit_s = time_limit_s
         self.began_s = began_s or time.monotonic()
         self._until_s = self.began_s + (time_limit_s or math.inf)
@@ -123,6 +123,11 @@ class Limits:
     def left_s(self) -> float:
         """Return the time that is left for trials. It is infinite if there is no limit."""
         return self._until_s - self._kept_for_lines_s - time.monotonic()
+
+    @property
+    def min_left_s(self) -> float:
+        """Return the time that is left for trials, however many more failures need their lines of code."""
+        return self._until_s - _MAX_LINES_SHARE * (self._time_limit_s or 0.0) - time.monotonic()
 
     @property
     def left_for_lines_s(self) -> float:
@@ -138,7 +143,7 @@ class Limits:
 
     def check(self, result: Exploration) -> None:
         """Raise Stopped if no more work may begin."""
-        if self._fail_fast and result.failures:
+        if self.fail_fast and result.failures:
             raise Stopped(AT_FAILURE)
         if self._time_limit_s:
             self._kept_for_lines_s = min(_lines_s(result), _MAX_LINES_SHARE * self._time_limit_s)

@@ -94,6 +94,13 @@ class LateWatch:
             return True
         return limits.left_s > self._needed_s()
 
+    def can_postpone(self, repair_watches_s: float) -> bool:
+        """Tell whether watches for repairs can still have their full length after another trial."""
+        limits = self._shared.progress.limits
+        # The next case may take as long as the slowest so far, and its finding may claim time for its lines of code.
+        next_case_s = max((source.needed_s for source in self._sources), default=0.0)
+        return limits.min_left_s > repair_watches_s + next_case_s + self._needed_s()
+
     def _needed_s(self) -> float:
         """Estimate how long the watches for the trials so far take, if the application stays quiet in them."""
         trials = self._trials

@@ -20,7 +20,7 @@ from crosswind.applications.explore.search.progress import Progress
 from crosswind.applications.explore.search.queue import END_OF_FIRST_ROUND, MIDDLE_OF_FIRST_ROUND, Round
 from crosswind.applications.judgement.actions import Case, LeftOut, NotJudged, Postponed
 from crosswind.applications.judgement.comparing.messages import Call, calls_of
-from crosswind.applications.judgement.learning.controls import without_timers
+from crosswind.applications.judgement.learning.controls import afresh, without_timers
 from crosswind.applications.judgement.model.expected import Expected
 from crosswind.applications.judgement.model.lessons import Confirmed, Step
 from crosswind.applications.judgement.rules.under_fault import repairable_tables
@@ -32,7 +32,7 @@ from crosswind.applications.judgement.search.runner import CaseRunner
 from crosswind.applications.judgement.search.side_effects import Watch
 from crosswind.applications.judgement.search.team import Alone, Team
 from crosswind.applications.report import text
-from crosswind.applications.report.judgement_text import case_line, found_line
+from crosswind.applications.report.judgement_text import case_line, found_line, provisional_line
 from crosswind.applications.results.finding import Finding, Rule
 from crosswind.applications.results.judgement import CaseResult, Judgement
 from crosswind.applications.results.result import (
@@ -136,6 +136,8 @@ class CaseSource:
         # The failure that it has seen but not yet recorded, and whether a repetition has confirmed that.
         self._unrecorded: Attempt | None = None
         self._is_confirmed = False
+        # Whether a failure's watch for a repair comes only after trials of other cases.
+        self._is_postponed = False
 
     @property
     def is_taken(self) -> bool:
@@ -295,7 +297,8 @@ class CaseSource:
             self._dismissed.clear()
         while self._dismissed:
             with self.working():
-                made = self.confirm(*self._dismissed[-1])
+                plan, failed = self._dismissed[-1]
+                made = self.watch(plan, self.confirm(plan, failed))
                 if made.trial.outcome in (Outcome.FAIL, Outcome.FLAKY):
                     self.replace_trial(made)
             self._dismissed.pop()
@@ -333,27 +336,58 @@ class CaseSource:
         self._shared.progress.doing(plan.name, is_repetition=True)
         self._note_seen(failed)
         made = self.runner.confirm(plan, failed, self._result)
-        # A watch for a repair restarts the application, after which the case may no longer work.
-        # If the user expects slow repairs, only that watch can confirm the failure.
-        self._note_seen(made, is_confirmed=not self._settings.expects_slow_repairs)
-        # Each pass has found one more table that the application repairs.
-        while repaired := self._repeat_for_repair(plan, made):
-            self._note_seen(repaired)
-            made = self.runner.confirm(plan, repaired, self._result)
-            self._note_seen(made, is_confirmed=not self._settings.expects_slow_repairs)
+        self._note_repeated(made)
         if self.is_race:  # its source has noted what the order could not hold
             made.trial.excused = list(dict.fromkeys([*made.trial.excused, *failed.trial.excused]))
         return made
 
+    def _note_repeated(self, made: Attempt) -> None:
+        # A watch for a repair restarts the application, after which the case may no longer work.
+        # If the user expects slow repairs, only that watch can confirm the failure.
+        self._note_seen(made, is_confirmed=not self._settings.expects_slow_repairs)
+
+    def watch_cost_s(self, confirmed: Attempt) -> float:
+        if not self._tables_to_watch(confirmed):
+            return 0.0
+        return self._settings.late_watch_s + self._repetition_s(confirmed.trial)
+
+    def postpone_watch(self, confirmed: Attempt) -> None:
+        assert confirmed.trial.finding
+        self._shared.progress.announce(provisional_line(confirmed.trial.finding))
+        self._is_postponed = True
+        # The timer that makes the repair must not fire in a run of another case.
+        self._application.run(afresh(self.runner.expected))
+
+    def watch(self, plan: Plan, confirmed: Attempt) -> Attempt:
+        return self._timed(partial(self._watch, plan, confirmed))
+
+    def _watch(self, plan: Plan, confirmed: Attempt) -> Attempt:
+        made = confirmed
+        self._note_repeated(made)
+        # Each pass has found one more table that the application repairs.
+        while repaired := self._repeat_for_repair(plan, made):
+            self._note_seen(repaired)
+            made = self.runner.confirm(plan, repaired, self._result)
+            self._note_repeated(made)
+        if self._is_postponed and made.trial.outcome is Outcome.OK:
+            self._shared.progress.announce(f"REPAIRED by the application: {self.case.title}: {plan.name}")
+        self._is_postponed = False
+        return made
+
+    def _tables_to_watch(self, failed: Attempt) -> frozenset[str]:
+        """Return the tables that the application may yet repair after the runner's last attempt."""
+        finding = failed.trial.finding
+        if not (finding and self._deserves_watch(failed, finding)):
+            return frozenset()
+        suspected = self.runner.suspected
+        final_tables = {difference.table for difference in suspected} - repairable_tables(suspected)
+        return frozenset(finding.tables) - final_tables - self._model.repaired_tables(self.case.title)
+
     def _repeat_for_repair(self, plan: Plan, failed: Attempt) -> Attempt | None:
         """Repeat a confirmed failure, and wait for a repair. Return that attempt if there was one, or else None."""
         finding = failed.trial.finding
-        if not (finding and self._deserves_watch(failed, finding)):
-            return None
-        suspected = self.runner.suspected
-        final_tables = {difference.table for difference in suspected} - repairable_tables(suspected)
-        tables = frozenset(finding.tables) - final_tables - self._model.repaired_tables(self.case.title)
-        if not tables:
+        tables = self._tables_to_watch(failed)
+        if not (finding and tables):
             return None
 
         full_watch_s = self._settings.late_watch_s
@@ -367,7 +401,9 @@ class CaseSource:
             return None
 
         self._shared.progress.show(f"watching for {watch_s:.0f} s whether {plan.name} is repaired")
-        self._application.run(without_timers(self.runner.expected))
+        # The trials of other cases may have left dead connections and timers, with which the fault hits differently.
+        prepare = afresh if self._is_postponed else without_timers
+        self._application.run(prepare(self.runner.expected))
         again = self.runner.examine(plan, tables, watch_s)
         return again if tables & self._model.repaired_tables(self.case.title) else None
 
@@ -385,8 +421,11 @@ class CaseSource:
             # The user has said that a shorter watch proves nothing, so here the failure must stay unconfirmed.
             return full_watch_s
         # The watch ends before the time limit, because a failure that the limit interrupts counts as not confirmed.
-        needed_s = self._application.cluster.start_s + 2 * failed.seconds
-        return max(0.0, min(full_watch_s, self._shared.progress.limits.left_s - needed_s))
+        return max(0.0, min(full_watch_s, self._shared.progress.limits.left_s - self._repetition_s(failed)))
+
+    def _repetition_s(self, failed: Trial) -> float:
+        """Estimate the time for a restart, a run without faults, and the trial."""
+        return self._application.cluster.start_s + 2 * failed.seconds
 
     def symptoms(self, trial: Trial) -> set[object]:
         finding = trial.finding

@@ -1,5 +1,6 @@
 """Late work after a request that answered success despite a fault, on broken services and their correct twins."""
 
+import re
 import shutil
 
 import pytest
@@ -18,7 +19,7 @@ from crosswind.system.servers.smtp import Smtp
 from tests.applications.judgement.test_judgement import ENV, names_of, posting
 
 needs_redis = pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")
-pytestmark = [pytest.mark.systems, needs_redis]
+pytestmark = [pytest.mark.systems, needs_redis, pytest.mark.usefixtures("sampled_last_round")]
 DOUBLE_CHARGE = "acknowledged:{}:bank:calls:doubled"
 
 
@@ -205,6 +206,14 @@ def test_a_difference_that_stays_or_that_a_repair_makes_is_a_finding(name, delay
     result = explored(name, "lose-request", only="SREM", delay_s=delay_s, watch_s=5)
     assert result.exit_code == 1
     assert [finding.tables for finding in result.findings] == [[table]]
+
+
+@pytest.mark.long
+def test_a_provisional_finding_is_watched_after_the_first_round_of_the_other_cases(capsys):
+    result = explored("ends_its_hold_late keeps_its_hold", "lose-request", only="SREM", watch_s=5)
+    news = re.findall(r"(?m)^(PROVISIONAL|REPAIRED|FOUND) ", capsys.readouterr().out)
+    assert news == ["PROVISIONAL", "PROVISIONAL", "REPAIRED", "FOUND"]
+    assert [case.validity for case in result.cases] == [Validity.YES, Validity.NO]
 
 
 @pytest.mark.long

@@ -51,7 +51,7 @@ def search_until(error, *, is_repeated):
         source.runner.confirm = (lambda *_: replace(failed)) if is_repeated else fail
         source._repeat_for_repair = fail
         with source.working():
-            source.confirm(Plan(POINT), failed)
+            source.watch(Plan(POINT), source.confirm(Plan(POINT), failed))
     return result
 
 
