@@ -58,8 +58,8 @@ def locate(
     until_s = time.monotonic() + min(within_s, left_s)
     hooks = _Hooks({message.source for trial in trials for message in trial.messages}, of_test=of_test)
 
-    def with_stacks(trial: Trial) -> list[Statement]:
-        """Repeat a trial until it takes its original course, and return its statements with their stacks."""
+    def take_stacks(trial: Trial) -> bool:
+        """Repeat a trial until it takes its original course, and fill its excerpt. Return whether that has stacks."""
         try:
             # The first run after a restart may have more statements, which shifts the order or the fault.
             for _ in range(_MAX_REPETITIONS):
@@ -68,16 +68,18 @@ def locate(
                 hooks.prepare(running())
                 repetition = _repeat(trial, runner_of(trial))
                 if _is_alike(trial, repetition):
-                    return places.with_stacks(replace(repetition, finding=trial.finding))
+                    trial.excerpt = places.with_stacks(replace(repetition, finding=trial.finding))
+                    return True
         except Exception:  # the verdict stands, whatever happens here
-            return _unknown(trial, "the trial could not be repeated")
-        return _unknown(trial, "the trial went another way when it was repeated")
+            trial.excerpt = _unknown(trial, "the trial could not be repeated")
+        else:
+            trial.excerpt = _unknown(trial, "the trial went another way when it was repeated")
+        return False
 
     interrupt_after_s = min(within_s + _GRACE_S, left_s)
     if interrupt_after_s > 0:
         with suppress(Stopped), Limits(fail_fast=False, time_limit_s=interrupt_after_s).interrupting():
-            for trial in trials:
-                trial.excerpt = with_stacks(trial)
+            _repeat_all(trials, take_stacks)
     if left_s < within_s:
         timeout_reason = "the time limit left no time to repeat the trial"
     else:
@@ -88,6 +90,18 @@ def locate(
         trial.excerpt = list(map(places.with_place, trial.excerpt)) or _unknown(trial, timeout_reason)
         with suppress(Exception):
             runner_of(trial).close()
+
+
+def _repeat_all(trials: Sequence[Trial], take_stacks: Callable[[Trial], bool]) -> None:
+    """Repeat the trials in their order. Those that fail before the first success get another turn right after it.
+
+    The most important trial comes first, and so meets programs that are still starting, or whose caches are empty.
+    """
+    for index, trial in enumerate(trials):
+        if take_stacks(trial):
+            for other in (*trials[:index], *trials[index + 1 :]):
+                take_stacks(other)
+            return
 
 
 def _unknown(trial: Trial, reason: str) -> list[Statement]:

@@ -84,8 +84,12 @@ class Progress:
         if is_repetition:
             what = f"repeating {what}"
         if not (is_repetition and self.limits.grace_s):
-            self.limits.check(self._result)
+            self.check_limits()
         self.show(what)
+
+    def check_limits(self) -> None:
+        """Raise Stopped if no more work may begin."""
+        self.limits.check(self._result)
 
     def show(self, what: str) -> None:
         """Show the work under way, whatever the limits are."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import TypeVar
 
@@ -10,7 +11,7 @@ from crosswind.applications.explore.running.cluster import Cluster
 from crosswind.applications.judgement.actions import Case, CaseProblem
 from crosswind.applications.judgement.cases.bench import Bench
 from crosswind.applications.judgement.executor.executor import Executor
-from crosswind.applications.judgement.experiments import Experiment, Locate, Observation, Verify
+from crosswind.applications.judgement.experiments import Experiment, Locate, Observation, Reset, Verify
 from crosswind.applications.judgement.learning.preparing import prepare, start_cluster
 from crosswind.applications.judgement.model.expected import Expected
 from crosswind.applications.judgement.model.lessons import Steps
@@ -39,6 +40,7 @@ class Application:
         self.model = self.session.model
         # The symptoms that a fresh cluster has not cured either.
         self._hopeless: set[str] = set()
+        self._check_limits: Callable[[], None] | None = None
 
     @property
     def stores(self) -> Stores:
@@ -49,8 +51,19 @@ class Application:
         """Return the data that cannot be read or reset, also on earlier clusters."""
         return [*self._executor.gaps, *self.stores.gaps]
 
+    @contextmanager
+    def stopping_between_runs(self, check_limits: Callable[[], None]) -> Iterator[None]:
+        """Call a function that may raise Stopped before each run of the block, where that leaves nothing half done."""
+        self._check_limits = check_limits
+        try:
+            yield
+        finally:
+            self._check_limits = None
+
     def perform(self, experiment: Experiment) -> Observation:
         """Perform an experiment for the session. A case finds its start by further experiments of that session."""
+        if self._check_limits and isinstance(experiment, Reset):
+            self._check_limits()
         if not isinstance(experiment, Locate):
             return self._executor.perform(experiment)
         case = experiment.case

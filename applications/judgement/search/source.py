@@ -194,7 +194,9 @@ class CaseSource:
         shared = self._shared
         shared.progress.doing("learning what it does without faults")
         try:
-            expected = self.runner.expected
+            # Once no trial can follow, learning would only use up the time for the lines of the findings.
+            with self._application.stopping_between_runs(shared.progress.check_limits):
+                expected = self.runner.expected
         finally:
             shared.note_side_effects(self.case.name)
         self._note_work(expected)
