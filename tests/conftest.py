@@ -39,9 +39,9 @@ def ctrl_c_is_heard() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def sampled_last_round() -> Iterator[None]:
-    """Sample the last round of a search, which could add a minute to each test. test_whole_round.py runs it all."""
+    """Sample the last round of a search, which could add a minute to a test that explores in its own process."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("crosswind.applications.explore.search.stopping.WHOLE_ROUND_S", 0.0)
         yield

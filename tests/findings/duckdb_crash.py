@@ -24,5 +24,6 @@ def is_old_or_new(app, key, finished):
 
 
 @pytest.mark.parametrize("fault", [pytest.param("power-off", marks=FINDING), "kill"])
+@pytest.mark.usefixtures("sampled_last_round")
 def test_an_update_is_atomic(fault):
     crosswind.explore(DUCKDB, update, check=is_old_or_new, faults=[fault])

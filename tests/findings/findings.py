@@ -18,6 +18,8 @@ from redis.retry import Retry
 
 import crosswind
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round")
+
 FINDING = pytest.mark.xfail(raises=crosswind.ExplorationFailed, strict=True, reason="a known finding")
 
 

@@ -75,6 +75,7 @@ def case(name, *, twin):
 
 
 @pytest.mark.parametrize("name", ROWS)
+@pytest.mark.usefixtures("sampled_last_round")
 def test_the_race_is_found_and_repeats(name):
     system, scenario = case(name, twin=False)
     said = ROWS[name][1]
@@ -93,6 +94,7 @@ def test_the_race_is_found_and_repeats(name):
 
 
 @pytest.mark.parametrize("name", ROWS)
+@pytest.mark.usefixtures("sampled_last_round")
 def test_the_twin_passes(name):
     result = crosswind.explore(*case(name, twin=True), "race", switches=1, budget_s=180)
     assert result.complete

@@ -184,6 +184,7 @@ def test_start_warns_and_never_refuses(capsys):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("sampled_last_round")
 def test_a_run_and_an_exploration_warn_in_the_terminal_and_the_report(tmp_path, monkeypatch):
     class Db(Store):
         def __init__(self):

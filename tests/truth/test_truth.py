@@ -6,6 +6,8 @@ from tests.truth import interpreter, judged
 from tests.truth.compare import compare_seed, compare_seeds, shared_servers, summary
 from tests.truth.programs import Program
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round")
+
 
 @pytest.fixture(scope="module")
 def servers():

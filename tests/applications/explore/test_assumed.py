@@ -31,6 +31,8 @@ from crosswind.clusters.proxies.lock_waits import blocked_client
 from crosswind.harness.scripted.schedule import Choice
 from crosswind.reports.account import Account
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round", "only_the_search")
+
 twins = pytest.mark.parametrize(
     "is_correct", [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.long)]
 )

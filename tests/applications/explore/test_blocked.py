@@ -15,6 +15,8 @@ from crosswind.harness.scripted.schedule import Pauses, Schedule, Stage, Trace, 
 from tests.applications.explore.test_orders import Simulated
 from tests.applications.explore.test_races import explored
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round", "only_the_search")
+
 ROLES = {
     "kv": crosswind.Redis("--appendonly", "no"),
     "api": crosswind.Program(

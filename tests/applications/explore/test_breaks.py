@@ -12,7 +12,7 @@ import crosswind
 from crosswind.applications.report import text
 from crosswind.reports.account import Effect
 
-pytestmark = pytest.mark.systems
+pytestmark = [pytest.mark.systems, pytest.mark.usefixtures("sampled_last_round", "only_the_search")]
 
 
 @pytest.fixture(scope="module")

@@ -27,6 +27,8 @@ from crosswind.applications.results.result import Message, Outcome, Trial
 from crosswind.harness.errors import PlanError
 from tests.applications.explore.explored import connect
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round", "only_the_search")
+
 
 def real(test):
     return pytest.mark.systems(

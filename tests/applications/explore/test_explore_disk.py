@@ -22,7 +22,11 @@ from crosswind.clusters.machine.process_tree import ENDED, descendants, process_
 from crosswind.harness.errors import PlanError
 from tests.clusters.disks.test_disks import mount
 
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:the scenario survived")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.filterwarnings("ignore:the scenario survived"),
+    pytest.mark.usefixtures("sampled_last_round"),
+]
 
 # Stores each line that it gets, and answers with all that it has.
 SERVER = """

@@ -21,7 +21,11 @@ from crosswind.clusters.proxies.exchanges import InFlight, Parser
 from crosswind.harness.errors import PlanError
 from tests.applications.explore import explored as programs
 
-pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")]
+pytestmark = [
+    pytest.mark.systems,
+    pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis"),
+    pytest.mark.usefixtures("sampled_last_round", "only_the_search"),
+]
 QUICK = {"recover_s": 3, "repeats": 1}
 PROGRAMS = programs.__file__
 

@@ -18,6 +18,8 @@ from crosswind.reports.account import Account
 from tests.applications.explore.test_explore import Store, ask, connect, real, replies, retried
 from tests.applications.explore.test_explore_faults import explored, order, with_worker
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round", "only_the_search")
+
 
 @pytest.fixture(autouse=True)
 def in_own_directory(tmp_path, monkeypatch):

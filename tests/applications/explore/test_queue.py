@@ -32,6 +32,8 @@ from tests.applications.explore.test_explore import real
 from tests.applications.explore.test_orders import Simulated
 from tests.applications.explore.test_search import exchange, until
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round", "only_the_search")
+
 
 @pytest.fixture(autouse=True)
 def in_own_directory(tmp_path, monkeypatch):

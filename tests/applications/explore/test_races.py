@@ -21,7 +21,7 @@ import crosswind
 from crosswind import ExplorationFailed, IncompleteExploration, PlanError, Validity
 from crosswind.applications.report import text
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("sampled_last_round", "only_the_search")]
 CONNECTIONS = []
 
 

@@ -29,6 +29,8 @@ from crosswind.reports.account import Account
 from tests.applications.explore.test_explore import Store, opens_an_account, real, replies, retried, visit
 from tests.applications.explore.test_explore_faults import explored
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round", "only_the_search")
+
 
 @pytest.fixture(autouse=True)
 def in_own_directory(tmp_path, monkeypatch):

@@ -14,10 +14,11 @@ from crosswind.applications.explore.search.progress import Progress
 from crosswind.applications.results.result import Exploration, Point, Trial
 from tests.applications.explore.test_assumed import connect, failures, retried
 
+pytestmark = pytest.mark.usefixtures("only_the_search")
+
 
 @pytest.fixture(autouse=True)
-def sampled_last_round(tmp_path, monkeypatch):
-    """Replace the fixture of this name, so that these searches have the product's default."""
+def in_own_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 

@@ -12,7 +12,11 @@ from crosswind import Rules, Validity
 from crosswind.applications.judgement.actions import Action, Answer, Case, Reply
 from crosswind.applications.judgement.api import explore_cases
 
-pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")]
+pytestmark = [
+    pytest.mark.systems,
+    pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis"),
+    pytest.mark.usefixtures("sampled_last_round"),
+]
 ENV = {"DB": "{db}", "BANK": "{bank}", "HOST": "{listen.host}", "PORT": "{listen.port}"}
 ROLES = {
     "db": crosswind.Redis(),

@@ -7,6 +7,8 @@ import pytest
 
 from crosswind.harness.cli import main
 
+pytestmark = pytest.mark.usefixtures("sampled_last_round")
+
 APP = """
 baseline = "empty.toml"
 roles.db = "postgres"

@@ -80,6 +80,7 @@ def replies(app):
 
 
 @slow
+@pytest.mark.usefixtures("sampled_last_round")
 def test_explore_finds_a_double_charge_by_name_and_prints_a_test_that_runs(own):
     with mock(own) as pay:
         system = {"pay": pay, "shop": shop("broken")}
@@ -96,6 +97,7 @@ def test_explore_finds_a_double_charge_by_name_and_prints_a_test_that_runs(own):
 
 @slow
 @pytest.mark.filterwarnings("ignore::crosswind.applications.api.IncompleteExploration")
+@pytest.mark.usefixtures("sampled_last_round")
 def test_the_correct_twin_passes(own):
     system = {"pay": provider(own), "shop": shop("correct")}
     result = crosswind.explore(system, order, "lose-reply", only="shop -> pay", decrypt="shop -> pay")
@@ -140,6 +142,7 @@ def test_links_between_hosts_are_decrypted_too(own):
 
 
 @slow
+@pytest.mark.usefixtures("sampled_last_round")
 def test_without_consent_the_gap_names_the_remedy(own):
     def scenario(app, key):
         context = ssl.create_default_context(cafile=own.ca)
@@ -271,6 +274,7 @@ def test_mysql_has_names(own):
 
 
 @slow
+@pytest.mark.usefixtures("sampled_last_round")
 def test_a_role_with_its_own_roots_is_no_finding(own):
     with mock(own) as pay, pytest.raises(ClusterError) as error:
         crosswind.explore(
@@ -296,6 +300,7 @@ def test_a_client_that_pins_is_no_silent_pass(own):
 
 
 @slow
+@pytest.mark.usefixtures("sampled_last_round")
 def test_one_silent_client_among_others_is_a_gap_and_explains_a_failure(own):
     def scenario(app, key):
         with socket.create_connection(app.address("pay").split(":")) as plain:

@@ -22,7 +22,7 @@ import crosswind
 from crosswind.applications.report import text
 from tests.required import lacking
 
-pytestmark = [pytest.mark.long, pytest.mark.systems]
+pytestmark = [pytest.mark.long, pytest.mark.systems, pytest.mark.usefixtures("sampled_last_round")]
 HERE = Path(__file__).parent
 
 

@@ -13,7 +13,7 @@ import crosswind
 from crosswind.harness.adapters.system import lacks
 from tests.required import lacking
 
-pytestmark = [pytest.mark.slow, pytest.mark.systems]
+pytestmark = [pytest.mark.slow, pytest.mark.systems, pytest.mark.usefixtures("sampled_last_round")]
 
 
 def installed(role, name):

@@ -49,6 +49,7 @@ def order(app, key):
 
 
 @pytest.mark.parametrize("library", ["confluent-kafka", "kafka-python"])
+@pytest.mark.usefixtures("sampled_last_round")
 def test_a_consumer_that_commits_before_it_works_loses_an_order(library):
     with pytest.raises(AssertionError) as failed:
         crosswind.explore(Mailer(library, "early"), order, "crash")
@@ -58,6 +59,7 @@ def test_a_consumer_that_commits_before_it_works_loses_an_order(library):
 
 
 @pytest.mark.parametrize("library", ["confluent-kafka", "kafka-python"])
+@pytest.mark.usefixtures("sampled_last_round")
 def test_a_consumer_that_works_before_it_commits_survives(library):
     assert crosswind.explore(
         Mailer(library, "late"), order, "lose-request,lose-reply,crash,error-reply"

@@ -43,6 +43,7 @@ def order(app, key):
         assert app.eventually(charges, within_s=30) == [1]
 
 
+@pytest.mark.usefixtures("sampled_last_round")
 def test_a_worker_without_a_transaction_charges_twice():
     with pytest.raises(AssertionError) as failed:
         crosswind.explore(Cashier("apart"), order)
@@ -52,6 +53,7 @@ def test_a_worker_without_a_transaction_charges_twice():
     }
 
 
+@pytest.mark.usefixtures("sampled_last_round")
 def test_a_worker_with_a_transaction_survives():
     # The driver's monitor says hello every ten seconds, so those faults would hit after the checks.
     result = crosswind.explore(Cashier("together"), order, "all", skip="hello.* in a later run")

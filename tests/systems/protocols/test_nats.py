@@ -6,7 +6,7 @@ import pytest
 import crosswind
 from tests.systems.protocols.test_bugs_by_name import failures, installed
 
-pytestmark = [pytest.mark.long, pytest.mark.systems]
+pytestmark = [pytest.mark.long, pytest.mark.systems, pytest.mark.usefixtures("sampled_last_round")]
 
 
 class Server:

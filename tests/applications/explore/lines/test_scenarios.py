@@ -46,6 +46,7 @@ def test_the_hook_answers_for_a_forked_worker_and_loads_the_users_own(tmp_path):
 
 
 @pytest.mark.systems
+@pytest.mark.usefixtures("sampled_last_round")
 def test_a_race_within_the_test_names_its_lines(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with pytest.raises(crosswind.ExplorationFailed) as failed:
@@ -58,6 +59,7 @@ def test_a_race_within_the_test_names_its_lines(tmp_path, monkeypatch):
 
 
 @pytest.mark.systems
+@pytest.mark.usefixtures("sampled_last_round")
 def test_a_finding_stands_without_lines_if_the_time_limit_leaves_none_for_them(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(stopping.Limits, "left_for_lines_s", -1.0)
