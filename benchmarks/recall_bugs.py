@@ -135,9 +135,9 @@ BUGS = (
     Bug(
         "PySyncObj 169: commits entries of older terms",
         "pysyncobj-0.3.11",
-        "pysyncobj-0.3.17",
-        "three nodes lose a write under faults, without any restart",
-        lambda alarm: alarm.is_loss and alarm.nodes > 1 and alarm.faults != {"none"} and not alarm.restarts,
+        "pysyncobj-0.3.12",
+        "a leader commits an entry of an older term by counting its replicas, without any restart",
+        lambda alarm: alarm.failure.kind == "committed-old-term" and not alarm.restarts,
     ),
     Bug(
         "NATS 7549: a flipped bit loses messages",
@@ -182,7 +182,8 @@ VERSIONS = {
     "nats-2.12.1": ("nats:Synced", "go"),
     "etcd-3.4.16": ("etcd", "conda-forge"),
     "etcd-3.4.23": ("etcd", "debian"),
-    **{f"pysyncobj-0.3.{patch}": ("pysyncobj:Journaled", "pypi") for patch in (11, 15, 17)},
+    **{f"pysyncobj-0.3.{patch}": ("pysyncobj:Recorded", "pypi") for patch in (11, 12)},
+    **{f"pysyncobj-0.3.{patch}": ("pysyncobj:Journaled", "pypi") for patch in (15, 17)},
     "buntdb-1.1.2": (f"{SYSTEMS}/systems.py:BuntDb", "script"),
     "buntdb-1.3.2": (f"{SYSTEMS}/systems.py:BuntDb", "script"),
     "dqlite-1.11.1": (f"{SYSTEMS}/systems.py:Dqlite", "script"),

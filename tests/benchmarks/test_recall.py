@@ -10,7 +10,7 @@ from crosswind.reports.hunt.names import Name
 
 
 def failure(name):
-    return Failure(Name.parse(name), "", "", "")
+    return Failure(Name.parse(name), name.partition("/")[0], "", "")
 
 
 def alarm(name, nodes=3, dropped=False, at_s=42):
@@ -23,7 +23,9 @@ def alarm(name, nodes=3, dropped=False, at_s=42):
         (alarm("lost-write/power-off"), ["84:"]),
         (alarm("lost-write/rotate"), ["201:"]),
         (alarm("lost-write/rotate", dropped=True), ["no"]),
-        (alarm("lost-write/churn"), ["169:"]),
+        (alarm("lost-write/churn"), []),
+        (alarm("committed-old-term/partition"), ["169:"]),
+        (alarm("committed-old-term/kill"), []),
         (alarm("lost-write/kill", nodes=1), []),
         (alarm("lost-write/kill+power-off"), []),
         (alarm("no-recovery/kill"), []),
