@@ -155,7 +155,8 @@ def check_fit(
             raise ScheduleError(
                 f"nemesis {name} needs at least {nemesis.min_nodes} {process_kind}; the cluster has {process_count}"
             )
-        if time_limit_s < nemesis.min_time_s:
+        # A length that was multiplied and divided by a system's pace may have lost its last digit.
+        if time_limit_s < nemesis.min_time_s and not math.isclose(time_limit_s, nemesis.min_time_s):
             raise ScheduleError(
                 f"nemesis {name} needs a run of at least {nemesis.min_time_s:g} s, not {time_limit_s:g} s"
             )

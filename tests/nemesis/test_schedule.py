@@ -268,3 +268,9 @@ def test_a_step_needs_only_the_options_that_its_target_uses(nemesis, target, opt
         read = from_json(steps)[0].options
         assert read.items() >= options.items()
         assert set(read) == set(NEMESES[nemesis].options)
+
+
+def test_the_shortest_run_fits_at_any_pace():
+    for tenths in range(1, 100):
+        pace = tenths / 6
+        assert drawn(["partition"], 1, NEMESES["partition"].min_time_s * pace / pace)
