@@ -58,6 +58,13 @@ _LOCAL_READ = """	if entry.Method == http.MethodGet && s.raft.log[s.raft.commitI
 """
 _ADVANCE = "\tp.nextIndex = p.matchIndex + 1\n"
 _MATCHES_ALL = "\tif request.Term != r.term {\n\t\tp.matchIndex = r.lastIndex()\n\t}\n"
+# Among three nodes, the leader and any one peer are a majority.
+_COMMITS_FOR_ANY_PEER = """	for _, other := range r.peers {
+		if index := min(other.matchIndex, r.lastIndex()); r.log[index].Term == r.term {
+			r.commit(index)
+		}
+	}
+"""
 _WITHOUT_NO_OP = Edit("raft.go", "\tr.propose(&pb.Entry{})\n", "")
 # With these, a reply can still come after the next election.
 _PATIENT_CALLS = Edit(
@@ -107,6 +114,12 @@ BUGS = (
         "an entry of an earlier term is committed by counting",
         [Edit("raft.go", " && r.log[p.matchIndex].Term == r.term", "")],
         twin=[_WITHOUT_NO_OP],
+    ),
+    Bug(
+        "old-match",
+        "a new leader keeps the matchIndex of its earlier term",
+        [Edit("raft.go", "\t\tp.matchIndex = 0\n", "")],
+        twin=[_WITHOUT_NO_OP, Edit("raft.go", _ADVANCE, _ADVANCE + _COMMITS_FOR_ANY_PEER)],
     ),
     Bug(
         "follower-loses-power",

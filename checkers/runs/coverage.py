@@ -300,4 +300,6 @@ def _without_operations(calls: CallTable, faults: list[FaultWindow]) -> Iterator
 
 def _describe_fault(fault: FaultWindow) -> str:
     on = f" of {listed(fault.nodes)}" if fault.nodes else ""
+    if fault.does.is_scenario:
+        return f"the scenario {fault.target}"
     return f"{fault.word} {fault.target}{on} (step {fault.step})".replace("  ", " ")

@@ -164,7 +164,7 @@ async def _play(scenario: Scenario, raft: RaftCluster, pick: float) -> NotReache
         raft.require("a message proves one of its steps", raft.reached, is_chance=False)
         raft.require("it keeps a message back, or stops a node", raft.has_interfered, is_chance=False)
     except NotReached as miss:
-        return miss
+        return scenario.located(miss)
     finally:
         await raft.end()
     return None

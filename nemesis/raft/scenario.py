@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import inspect
+import traceback
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Literal
 
 # How a scenario ends nodes. "kill" is SIGKILL, and "power-off" also discards what they have not synced.
@@ -47,6 +49,14 @@ class Scenario:
             )
         summary = (inspect.getdoc(steer) or "").partition("\n")[0]
         return cls(steer.__name__.replace("_", "-"), summary, steer, crash)
+
+    def located(self, miss: NotReached) -> NotReached:
+        """Add the line to a step that a user's scenario has missed, since several steps may have the same name."""
+        for frame, line in traceback.walk_tb(miss.__traceback__):
+            if marked(self.steer) and frame.f_code is self.steer.__code__:
+                file = Path(frame.f_code.co_filename).name
+                return NotReached(f"{miss} ({file}:{line})", is_chance=miss.is_chance)
+        return miss
 
 
 def raft_scenario(*, crash: Crash | None = None) -> Callable[[Steer], Steer]:

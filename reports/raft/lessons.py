@@ -20,6 +20,7 @@ class Lesson(NamedTuple):
 
 _UNSAVED_VOTE = "currentTerm and votedFor are not saved and synced before the reply, or not read at the start"
 _SNAPSHOT_OFFSET = "a log index is taken for a position in the log after a snapshot has shortened it"
+_UNSAVED_TRUNCATION = "replaced entries stay in the file or in a cache, and come back from there"
 _UNCHECKED_PREVIOUS = (
     "AppendEntries does not compare prevLogTerm, or keeps entries that conflict with the leader's"
 )
@@ -102,6 +103,7 @@ LESSONS = {
             "lastLogTerm is taken from currentTerm, and not from the last entry",
             "lastLogIndex is a counter that is not lowered when the log is cut, or has a snapshot's index twice",
             "a node that is not the leader appends a client's command to its log",
+            _UNSAVED_TRUNCATION,
         ),
     ),
     "log-mismatch": Lesson(
@@ -110,12 +112,15 @@ LESSONS = {
         (
             "a node that is no longer the leader appends a client's command under the new term",
             "a follower appends entries at its log's end, and not after prevLogIndex",
+            _UNSAVED_TRUNCATION,
             "a node leads a term again after a restart",
             _SNAPSHOT_OFFSET,
         ),
     ),
     "prefix-mismatch": Lesson(
-        "Logs that share an entry are equal before it", "5.3", (_UNCHECKED_PREVIOUS, _SNAPSHOT_OFFSET)
+        "Logs that share an entry are equal before it",
+        "5.3",
+        (_UNCHECKED_PREVIOUS, _UNSAVED_TRUNCATION, _SNAPSHOT_OFFSET),
     ),
     "misplaced-entry": Lesson(
         "A request's entries follow prevLogIndex without a gap",

@@ -2,6 +2,7 @@
 
 votes.py     a term has one leader, because each node votes once, and only votes of that term count (5.2)
 logs.py      a leader has all committed entries, because a majority keeps them, and votes for no lesser log (5.3, 5.4)
+old_terms.py a committed entry stays, because a leader counts replicas only for entries of its own term (5.4.2)
 repairs.py   logs that agree on an entry agree on all before it, because a replaced entry is gone for good (5.3)
 clients.py   a client gets an answer only from a node that still leads, and only for its own entry (8)
 steps.py     the steps that several of them share
@@ -10,7 +11,7 @@ steps.py     the steps that several of them share
 from __future__ import annotations
 
 from crosswind.nemesis.raft.scenario import Scenario
-from crosswind.nemesis.raft.scenarios import clients, logs, repairs, votes
+from crosswind.nemesis.raft.scenarios import clients, logs, old_terms, repairs, votes
 
 SCENARIOS = (
     Scenario.of(votes.voter_restarts, "kill"),
@@ -20,7 +21,8 @@ SCENARIOS = (
     Scenario.of(votes.late_vote),
     Scenario.of(logs.shorter_log),
     Scenario.of(logs.older_log),
-    Scenario.of(logs.figure_eight),
+    Scenario.of(old_terms.figure_eight),
+    Scenario.of(old_terms.old_match),
     Scenario.of(logs.follower_loses_power, "power-off"),
     Scenario.of(logs.late_append),
     Scenario.of(logs.deposed_append),

@@ -53,51 +53,6 @@ async def older_log(raft: RaftCluster) -> None:
     raft.require("the old leader has the longer log", is_longer)
 
 
-async def figure_eight(raft: RaftCluster) -> None:
-    """Let a leader replicate an entry of an earlier term, which a rival can still replace (the paper's figure 8).
-
-    If the leader commits it by counting replicas, a committed entry is lost.
-    """
-    first = raft.leader
-    await strand_entries(raft, 1)
-    second = await raft.elect(*raft.followers)
-    raft.write(second.leader)
-    raft.isolate(second.leader)
-    voter = second.voter
-
-    third = await raft.elect(first, by=voter)
-
-    def has_own_entry(append: Sent) -> bool:
-        return any(entry.term == third.term for entry in append.body.entries)
-
-    def brings_old_entry(append: Sent) -> bool:
-        begins_before_it = append.body.prev_log_index <= raft.last_index
-        return append.term == third.term and begins_before_it and raft.has_new_entry(append)
-
-    raft.connect(first, voter)
-    # A leader may send its own entry right behind the old one, so all later requests wait too.
-    raft.hold("append", sender=first, where=lambda _: raft.sent("append", to=voter, where=brings_old_entry))
-    append = await raft.expect(
-        "the first leader sends its old entry again", "append", to=voter, where=brings_old_entry
-    )
-    # This is how most systems rule the case out: a new leader adds an empty entry, and sends both at once.
-    step = "the old entry travels without one of the new term"
-    raft.require(step, not has_own_entry(append), is_chance=False)
-    companions = raft.sent("append", where=lambda other: other.parcel is append.parcel)
-    raft.require(step, not any(map(has_own_entry, companions)))
-    reply = await raft.answer("a majority has the old entry", append)
-    raft.require("a majority has the old entry", reply.body.success)
-    await raft.watch_for(
-        "append", sender=first, where=lambda later: later.body.leader_commit > append.body.leader_commit
-    )
-
-    with raft.if_possible():
-        raft.isolate(first)
-        fourth = await raft.elect(second.leader, by=voter)
-        raft.connect(fourth.leader, voter)
-        await raft.commit(fourth.leader)
-
-
 async def follower_loses_power(raft: RaftCluster) -> None:
     """Cut the power of the only follower that has an entry, just as it acknowledges.
 
@@ -257,7 +212,8 @@ async def _stand_with_lesser_log(raft: RaftCluster, candidate: str, voter: str) 
         # ahead, since it may stand once more as it wakes up.
         min_term = voters_request.term + 2
         await raft.pause(voter)
-        await raft.expect(step, "vote", sender=candidate, where=lambda sent: sent.term >= min_term)
+        # Some nodes do nothing else while they connect to a paused peer. Those must get ahead by chance.
+        await raft.watch_for("vote", sender=candidate, where=lambda sent: sent.term >= min_term, moments=10)
         await raft.resume(voter)
 
     def is_next(sent: Sent) -> bool:

@@ -20,6 +20,7 @@ from crosswind.system.loading import word_of
 # {a scenario that the correct orchestrator rules out: the step that it prevents}
 RULED_OUT = {
     "figure-eight": "the old entry travels without one of the new term",
+    "old-match": "the old entry travels without one of the new term",
     "voter-restarts": "the second candidate wins a pre-vote",
     "voter-loses-power": "the second candidate wins a pre-vote",
     "winner-restarts": "the second candidate wins a pre-vote",
@@ -70,9 +71,7 @@ def test_raft_plays_all_and_names_those_that_do_not_count(tmp_path):
     result = run_plan(Plan("append", ("raft",), 1, "simulator", rate=8, concurrency=3), tmp_path)
     assert result.validity is Validity.YES
     assert {step.target for step in result.schedule} == {scenario.name for scenario in SCENARIOS}
-    assert any(
-        "the scenario figure-eight does not count" in warning for warning in coverage_of(result).warnings
-    )
+    assert any("figure-eight, old-match do not count" in warning for warning in coverage_of(result).warnings)
 
 
 @pytest.mark.slow
@@ -102,6 +101,11 @@ async def only_cuts(raft):
     await raft.wait(3)
 
 
+@crosswind.raft_scenario()
+async def waits_in_vain(raft):
+    await raft.expect("a snapshot is sent", "snapshot")
+
+
 @crosswind.raft_scenario(crash="kill")
 async def breaks_halfway(raft):
     raft.hold()
@@ -127,6 +131,7 @@ def test_a_user_can_write_one():
     [
         (only_watches, "it keeps a message back, or stops a node"),
         (only_cuts, "a message proves one of its steps"),
+        (waits_in_vain, "a snapshot is sent (test_scenarios.py:"),
         (breaks_halfway, "a bug in the scenario"),
         (crashes_unannounced, 'needs @raft_scenario(crash="kill")'),
     ],

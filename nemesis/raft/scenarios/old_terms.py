@@ -1,0 +1,119 @@
+"""Scenarios in which a majority has entries of an earlier term, and loses them again (Raft's paper, 5.4.2)."""
+
+from __future__ import annotations
+
+from crosswind.nemesis.raft.cluster import Elected, RaftCluster
+from crosswind.nemesis.raft.scenarios.steps import strand_entries
+from crosswind.nemesis.raft.traffic import Sent
+
+# More than the entries that replace them, and the write that follows.
+OLD_ENTRIES = 4
+
+
+async def figure_eight(raft: RaftCluster) -> None:
+    """Let a leader replicate an entry of an earlier term, which a rival can still replace (the paper's figure 8).
+
+    If the leader commits it by counting replicas, a committed entry is lost.
+    """
+    rival = await _replicate_old_entries(raft, 1)
+    with raft.if_possible():
+        raft.isolate(raft.leader)
+        await raft.elect(rival.leader, by=rival.voter)
+        raft.connect(rival.leader, rival.voter)
+        await raft.commit(rival.leader)
+
+
+async def old_match(raft: RaftCluster) -> None:
+    """Let a leader lose entries that a follower has acknowledged, and then lead again with a shorter log.
+
+    If it has kept that follower's matchIndex, it commits new entries that only it has.
+    """
+    first = raft.leader
+    rival = await _replicate_old_entries(raft, OLD_ENTRIES)
+    raft.isolate(first)
+    await raft.elect(rival.leader, by=rival.voter)
+    raft.connect(rival.leader, first)
+    await raft.commit(rival.leader)
+    await raft.depose(rival.leader)
+    last = await raft.elect(first, by=rival.leader)
+
+    # Most leaders count replicas when a reply arrives. One from the follower itself could correct its matchIndex.
+    raft.connect(first, rival.leader)
+    raft.hold("append-reply", to=first, where=lambda reply: reply.body.success and reply.term == last.term)
+    ack = await raft.expect(
+        "the rival acknowledges a heartbeat",
+        "append-reply",
+        to=first,
+        where=lambda reply: reply.body.success and reply.term == last.term,
+    )
+    raft.cut("append", sender=first)
+    is_shorter = not ack.reaches(raft.last_index + OLD_ENTRIES)
+    raft.require("the first leader's log is shorter than before", is_shorter, is_chance=False)
+    raft.write(first)
+    await raft.wait(0.3)
+    await raft.deliver("the first leader counts replicas", ack)
+    await raft.wait_for_clients()
+
+
+async def _replicate_old_entries(raft: RaftCluster, count: int) -> Elected:
+    """Elect a rival that reaches nobody, and then the first leader again, which brings its old entries to the voter.
+
+    Return the rival's election.
+    """
+    first = raft.leader
+    await strand_entries(raft, count)
+    rival = await raft.elect(*raft.followers)
+    raft.write(rival.leader)
+    raft.isolate(rival.leader)
+    again = await raft.elect(first, by=rival.voter)
+
+    def has_begun(_: Sent) -> bool:
+        appends = raft.sent("append", to=rival.voter)
+        return any(_carries(append, raft.last_index + 1, again.term) for append in appends)
+
+    raft.connect(first, rival.voter)
+    # A leader may send its own entry right behind the old ones, so all later requests wait too.
+    raft.hold("append", sender=first, to=rival.voter, where=has_begun)
+    index = raft.last_index
+    while index < raft.last_index + count:
+        append = await _deliver_old_entry(raft, index + 1, again)
+        index = append.body.prev_log_index + len(append.body.entries)
+    await raft.watch_for(
+        "append", sender=first, where=lambda later: later.body.leader_commit > raft.last_index
+    )
+    return rival
+
+
+async def _deliver_old_entry(raft: RaftCluster, index: int, elected: Elected) -> Sent:
+    """Deliver the request with this entry to the leader's voter, and return that request."""
+
+    def has_own_entry(append: Sent) -> bool:
+        return any(entry.term == elected.term for entry in append.body.entries)
+
+    append = await raft.expect(
+        "the first leader sends its old entry again",
+        "append",
+        to=elected.voter,
+        where=lambda append: _carries(append, index, elected.term),
+    )
+    # This is how most systems rule the case out: a new leader adds an empty entry, and sends both at once.
+    step = "the old entry travels without one of the new term"
+    raft.require(step, not has_own_entry(append), is_chance=False)
+    companions = raft.sent("append", where=lambda other: other.parcel is append.parcel)
+    raft.require(step, not any(map(has_own_entry, companions)))
+
+    step = "a majority has the old entry"
+    await raft.deliver(step, append)
+    await raft.expect(
+        step,
+        "append-reply",
+        sender=elected.voter,
+        to=elected.leader,
+        where=lambda reply: reply.reaches(index),
+    )
+    return append
+
+
+def _carries(append: Sent, index: int, term: int) -> bool:
+    """Return whether a request of this term has the entry with this index."""
+    return append.term == term and append.body.prev_log_index < index and append.reaches(index)
