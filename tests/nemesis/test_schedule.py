@@ -272,5 +272,5 @@ def test_a_step_needs_only_the_options_that_its_target_uses(nemesis, target, opt
 
 def test_the_shortest_run_fits_at_any_pace():
     for tenths in range(1, 100):
-        pace = tenths / 6
+        pace = tenths / 10 / 0.6
         assert drawn(["partition"], 1, NEMESES["partition"].min_time_s * pace / pace)
