@@ -17,12 +17,13 @@ from collections import Counter
 from pathlib import Path
 
 from benchmarks.scenarios.bugs import BUGS, build
+from crosswind.reports.terminal.text import ONE_SCENARIO_S
 
 
 def run_once(system: Path, nemesis: str, seed: int) -> str:
     """Run the command as a user does. Return the kind of the first violation, or else the verdict."""
     arguments = [f"--system={system.name}", "--workload=register", f"--nemesis={nemesis}", f"--seed={seed}"]
-    command = [sys.executable, "-m", "crosswind", "run", *arguments]
+    command = [sys.executable, "-m", "crosswind", "run", *arguments, f"--time-limit={ONE_SCENARIO_S}"]
     subprocess.run(command, cwd=system.parent, capture_output=True, check=False)
     results = json.loads((system.parent / "reports/runs/latest/results.json").read_text())
     anomalies = [anomaly for verdict in results["verdicts"] for anomaly in verdict["anomalies"]]
@@ -45,11 +46,14 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as scratch:
             system = build(Path(scratch, "store"), bug.twin if flags.twins else [*bug.twin, *bug.edits])
             nemesis = flags.nemesis or f"raft-{bug.scenario}"
-            started_s = time.monotonic()
-            outcomes = Counter(run_once(system, nemesis, seed) for seed in range(1, flags.runs + 1))
-            mean_s = (time.monotonic() - started_s) / flags.runs
+            outcomes = Counter[str]()
+            longest_s = 0.0
+            for seed in range(1, flags.runs + 1):
+                started_s = time.monotonic()
+                outcomes[run_once(system, nemesis, seed)] += 1
+                longest_s = max(longest_s, time.monotonic() - started_s)
         counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
-        print(f"{bug.scenario}: {counts}; {mean_s:.0f} s each", flush=True)
+        print(f"{bug.scenario}: {counts}; at most {longest_s:.0f} s each", flush=True)
 
 
 if __name__ == "__main__":

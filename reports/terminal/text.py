@@ -27,6 +27,8 @@ from crosswind.reports.stored.record import Run, skim
 WIDTH = 80
 # Details are left out to stay within this height. A sentence is never cut for it, so a failure can be higher.
 MOST_LINES = 10
+# A run of this length plays one scenario about twice. A longer one repeats a finding more often (benchmarks/scenarios).
+ONE_SCENARIO_S = 5
 # The leader and the faults may take this many lines, even if the headline has used all the room.
 _MIN_CONTEXT_ROOM = 3
 MOST_ROWS = 3
@@ -108,9 +110,26 @@ def failure(path: Path, *, colour: bool = False) -> str:
     broken_rule = _broken_rule(findings)
     if broken_rule and broken_rule is not findings[0]:
         lines += [*_wrapped(f"also broken: {broken_rule.rule}"), *story(broken_rule)]
+    if findings:
+        lines += _shorter_run(measured, findings[0])
     outcome = words.OUTCOME[run.validity]
     lines[0] = paint(outcome, run.validity, colour=colour) + lines[0].removeprefix(outcome)
     return "\n".join([*lines, *footer])
+
+
+def _shorter_run(measured: Measured, finding: RunFinding) -> list[str]:
+    """Say how to play only the last scenario before a finding, if the run has played a mix of them."""
+    if finding.time_ns is None:
+        return []
+    mixed_names = measured.history.facts.get("scenarios", {})
+    played = [
+        fault.target
+        for fault in measured.faults
+        if fault.does.is_scenario and fault.target in mixed_names and fault.inject_ns <= finding.time_ns
+    ]
+    if not played:
+        return []
+    return [f"to try the last scenario alone: --nemesis=raft-{played[-1]} --time-limit={ONE_SCENARIO_S}"]
 
 
 def _finding_lines(run: Run, finding: RunFinding, room: int) -> list[str]:

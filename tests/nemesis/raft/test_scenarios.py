@@ -15,6 +15,7 @@ from crosswind.harness.search.probe import probe
 from crosswind.harness.search.replay import replay
 from crosswind.nemesis.raft.fault import ALL_SCENARIOS
 from crosswind.nemesis.raft.scenarios import SCENARIOS
+from crosswind.reports.terminal.text import failure
 from crosswind.system.loading import word_of
 
 # {a scenario that the correct orchestrator rules out: the step that it prevents}
@@ -82,6 +83,13 @@ def test_a_short_run_names_the_scenarios_that_it_left_out_and_repeats_exactly(tm
     named = re.match("the scenarios (.*) do not count", warning)[1].split(", ")
     assert set(named) == {scenario.name for scenario in SCENARIOS} - played
     assert replay(result.directory, tmp_path / "again").counts == result.counts
+
+
+@pytest.mark.slow
+def test_a_failure_in_a_mix_names_a_scenario_that_fails_alone(tmp_path):
+    result = run_plan(plan("raft-quick", time_limit_s=11, mutant="any-log"), tmp_path)
+    (nemesis,) = re.findall(r"scenario alone: --nemesis=(\S+)", failure(result.directory))
+    assert probe(plan(nemesis, mutant="any-log")).findings
 
 
 @crosswind.raft_scenario()
