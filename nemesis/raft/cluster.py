@@ -280,6 +280,9 @@ class RaftCluster:
 
     async def begin(self, pick: float) -> None:
         """Take over the links and the clients, and wait until all logs are equal. pick: orders the followers"""
+        is_any_down = any(map(self._outages.is_down, self.nodes))
+        self.require("all nodes have started again after earlier faults", not is_any_down, is_chance=False)
+
         await self._clients.take_over(self.nodes)
         await self._links.intercept(self._traffic.add)
         heartbeat = await self.expect("a node leads", "append")

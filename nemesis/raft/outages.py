@@ -31,6 +31,10 @@ class Outages:
         self._stalled: list[str] = []
         self._starts: list[asyncio.Task[object]] = []
 
+    def is_down(self, node: str) -> bool:
+        """Return whether any fault has ended this node, and no start has succeeded since."""
+        return self._in_force.silenced.get(node) == "down"
+
     async def crash(self, node: str, how: Crash) -> None:
         self._down[node] = how
         self._in_force.silence([node], "down")

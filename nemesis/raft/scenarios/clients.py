@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import RaftCluster
+from crosswind.nemesis.raft.scenario import NotReached
 from crosswind.nemesis.raft.scenarios.steps import replace_leader, strand_entries
 
 # The share of a moment in which a client's request reaches a node.
@@ -43,9 +44,10 @@ async def replaced_entry(raft: RaftCluster) -> None:
 
     If it answers whenever that index is applied, it acknowledges a write that is lost.
     """
-    (write,) = await strand_entries(raft, 1)
+    # The first index may go to the successor's empty entry, which many systems never pass to their state machine.
+    writes = await strand_entries(raft, 2)
     elected = await replace_leader(raft)
-    is_waiting = not write.done()
+    is_waiting = not all(write.done() for write in writes)
     raft.connect(elected.leader, raft.leader)
     await raft.expect(
         "the old leader accepts another entry at that index",
@@ -81,7 +83,12 @@ async def new_leader_read(raft: RaftCluster) -> None:
 async def _wake_deposed_leader(raft: RaftCluster) -> None:
     """Pause the leader until its successor has committed a write. A read already waits there when it wakes."""
     await raft.pause(raft.leader)
-    await replace_leader(raft)
+    try:
+        await replace_leader(raft)
+    except NotReached:
+        # Some nodes do nothing else while they connect to a paused peer. The leader stays isolated.
+        await raft.resume(raft.leader)
+        await replace_leader(raft)
     raft.read(raft.leader)
     await raft.wait(REQUEST_ARRIVES)
     await raft.resume(raft.leader)
