@@ -53,10 +53,21 @@ def leader_is_elected(recording: Recording, conditions: Conditions) -> Iterator[
         if all_ballots:
             supporters = elections.supporters(reign.leader, reign.term)
             text += f" with the votes of only {len(supporters)} of {len(voters)} nodes ({listed(supporters)})"
-            yield violation("no-majority", text, *ballots[-_MAX_BALLOTS_SHOWN:], reign.first)
+            old_vote = _unused_vote(recording, reign.first)
+            yield violation("no-majority", text, *old_vote, *ballots[-_MAX_BALLOTS_SHOWN:], reign.first)
         else:
             text += ", in which no node was asked to vote for it"
             yield violation("never-stood", text, *_way_into_term(recording, reign.first), reign.first)
+
+
+def _unused_vote(recording: Recording, first: Message) -> list[Message | None]:
+    """Return a leader's last vote of an earlier term, with its request, unless it led that term."""
+    for reply, request in reversed(recording.ballots):
+        term = term_of(reply, request)
+        is_earlier = reply.seen_ns <= first.seen_ns and term < first.body.term
+        if is_earlier and reply.receiver == first.sender and is_accepted(reply):
+            return [] if recording.reigns.get(first.sender, term) else [request, reply]
+    return []
 
 
 def _way_into_term(recording: Recording, first: Message) -> list[Message | None]:

@@ -417,6 +417,20 @@ def test_a_recording_without_an_election_is_vacuous():
     assert validities(talk) == {"vacuous"}
 
 
+@pytest.mark.parametrize("has_led", [False, True])
+def test_a_leader_without_a_majority_is_shown_with_the_old_vote_that_it_may_have_counted(has_led):
+    talk = Talk()
+    talk.elect("c", 2)
+    if has_led:
+        talk.append("c", "b", 2, (1, 1))
+    talk.ask("c", "b", 3)
+    talk.append("c", "b", 3, (1, 1))
+
+    (anomaly,) = talk.verdicts()["single-leader"].anomalies
+    is_shown = "vote granted, term=2" in [event["text"] for event in anomaly.events]
+    assert is_shown != has_led
+
+
 def test_a_pass_claims_no_majority_if_the_members_changed():
     verdict = Talk(fixed_members=False).verdicts()["single-leader"]
     assert verdict.valid == "yes"
