@@ -10,10 +10,11 @@ import re
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from itertools import pairwise
 from typing import Any
 
-from crosswind._raft_messages import Message
+from crosswind._raft_messages import AppendEntries, Entry, Message
 from crosswind.checkers.history import Call, History
 from crosswind.checkers.raft.messages.commits import Replication
 from crosswind.checkers.raft.messages.conditions import Conditions
@@ -38,6 +39,7 @@ class LogOfWrites:
     """
 
     def __init__(self, history: History, recording: Recording, conditions: Conditions) -> None:
+        self._recording = recording
         self._conditions = conditions
         self._sent = recording.reigns.sent
         self._committed = recording.reigns.committed
@@ -45,9 +47,8 @@ class LogOfWrites:
         # The (index, term) of each entry that holds a write. A retry may add a copy, which must then have no effect.
         self._copies: dict[_Write, list[tuple[int, int]]] = defaultdict(list)
         for position, sent in sorted(self._sent.items()):
-            match sent.entry.operation:
-                case (f, key, *_, value) if f in _WRITES:
-                    self._copies[str(key), _text(value)].append(position)
+            if write := _write_in(sent.entry):
+                self._copies[write].append(position)
 
         calls = list(history.calls())
         writes = [call for call in calls if call.invoke.f in _WRITES]
@@ -94,6 +95,13 @@ class LogOfWrites:
             for earlier, later in out_of_order(calls):
                 yield self._out_of_order(earlier, later)
 
+    @cached_property
+    def _all_sent_writes(self) -> set[_Write | None]:
+        """Return the writes of all entries. `_copies` knows only the first entry with each index and term."""
+        bodies = (message.body for message, _ in self._recording.messages)
+        appends = (body for body in bodies if isinstance(body, AppendEntries))
+        return {_write_in(entry) for append in appends for entry in append.entries}
+
     def _committed_indices(self, write: _Write) -> list[int]:
         return [
             index
@@ -108,7 +116,11 @@ class LogOfWrites:
             return
         copies = self._copies.get(write)
         if not copies:
-            text = f"{name_with_asker(call)} {outcome}, but no node ever sent an entry that holds it"
+            if write in self._all_sent_writes:
+                reason = "another entry had already been sent with the same index and term"
+            else:
+                reason = "no node ever sent an entry that holds it"
+            text = f"{name_with_asker(call)} {outcome}, but {reason}"
             yield _anomaly("answered-before-commit", text, [call])
             return
 
@@ -173,6 +185,13 @@ def _end_ns(call: Call) -> int:
 def _write_of(call: Call) -> _Write:
     key, value = call.invoke.value
     return str(key), str(value[1] if call.invoke.f == "cas" else value)
+
+
+def _write_in(entry: Entry) -> _Write | None:
+    match entry.operation:
+        case (f, key, *_, value) if f in _WRITES:
+            return str(key), _text(value)
+    return None
 
 
 def _writes_seen(read: Call) -> list[_Write]:

@@ -443,6 +443,17 @@ def test_a_pass_claims_no_majority_if_the_members_changed():
     assert "committed-log was not checked" in verdict.warnings[1]
 
 
+def test_a_write_whose_index_was_used_twice_is_not_called_unsent():
+    talk = Talk(tells_operations=True)
+    for value in (7, 8):
+        talk.op("invoke", "write", ["k", value])
+        talk.replicate("a", "b", 1, (1, 1), [Entry(1, str(value), operation=("write", "k", value))])
+        talk.op("ok", "write", ["k", value])
+
+    (anomaly,) = talk.verdicts()["committed-log"].anomalies
+    assert anomaly.message.endswith("another entry had already been sent with the same index and term")
+
+
 def test_operations_that_fit_no_write_blame_nobody():
     talk = Talk(tells_operations=True)
     talk.op("invoke", "write", ["k", 7])
