@@ -32,6 +32,7 @@ from crosswind.harness.hunt.planner.workloads import (
     choose_workloads,
 )
 from crosswind.harness.hunt.space import LARGE_CLUSTER
+from crosswind.nemesis.leader.rotate import Rotate
 from crosswind.nemesis.network.partition import Partition
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.stop import Stop
@@ -85,6 +86,13 @@ def five_nodes_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], m
     return _opening_mix(tally, rng, (Partition.name, LARGE_CLUSTER), candidates, max_s)
 
 
+def lagging_nodes_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
+    """Return a run in which five nodes with unequal logs elect a leader, or None if the hunt has had it."""
+    mix = _opening_mix(tally, rng, (Rotate.name, LARGE_CLUSTER), candidates, max_s)
+    # The first turn of `rotate` does that, so the run needs no second one.
+    return replace(mix, time_limit_s=SHORTEST_S) if mix else None
+
+
 def partitions_after_slow_start(tally: Tally, first_mix: Mix, max_s: float) -> Mix | None:
     """Return the run of partitions that takes over the cluster of the hunt's first run, or None if there is none."""
     mix = Mix(first_mix.workload, (Partition.name,), first_mix.nodes, first_mix.seed)
@@ -103,11 +111,12 @@ def partitions_after_slow_start(tally: Tally, first_mix: Mix, max_s: float) -> M
 
 
 def openings_begun(tally: Tally) -> int:
-    """Count the runs of partitions and of kills that have opened the hunt."""
+    """Count the runs of one fault that have opened the hunt."""
     if not tally.space.system.has_replicas:
         return 0
     nodes = tally.space.nodes[0]
-    openings = {(Partition.name, nodes), (Kill.name, nodes), (Partition.name, LARGE_CLUSTER)}
+    openings = {(Partition.name, nodes), (Kill.name, nodes)}
+    openings |= {(Partition.name, LARGE_CLUSTER), (Rotate.name, LARGE_CLUSTER)}
     return sum(tally.deep_runs[fault, count] > 0 for fault, count in openings if count > 1)
 
 

@@ -18,6 +18,7 @@ from crosswind.harness.hunt.planner.opening import (
     five_nodes_mix,
     is_late,
     kills_mix,
+    lagging_nodes_mix,
     may_open,
     openings_begun,
     partitions_mix,
@@ -43,6 +44,8 @@ from crosswind.reports.hunt.names import NO_FAULT
 SHARES = {"pairs": 4, "deep": 2, "broad": 1}
 # In a hunt of this length, a run on five nodes is worth more than the last untried faults.
 _HAS_TIME_FOR_FIVE_S = 180.0
+# If a plain outage takes this long, such a hunt ends before it has tried every fault (benchmarks/recall.md).
+_LONG_TURN_S = 3.0
 
 Builder = Callable[[Tally, Random, Sequence[Candidate], float], Mix | None]
 _BUILDERS: dict[str, Builder] = {"broad": broad_mix, "pairs": pairs_mix, "deep": deep_mix}
@@ -108,6 +111,17 @@ def _is_turn_of_five_nodes(now: Situation) -> bool:
         broad_runs_first = 2 if now.max_s >= 9 * USUAL_S else 1
         return tally.runs_begun("broad") >= broad_runs_first
     return tally.runs_begun("broad") >= 2 and not is_last_call(tally, now.candidates, now.max_s)
+
+
+def _is_turn_of_lagging_nodes(now: Situation) -> bool:
+    """Tell whether five nodes with unequal logs are next. A slow system gets them with its other restarts."""
+    tally = now.tally
+    has_time = tally.space.options.time_s >= _HAS_TIME_FOR_FIVE_S and now.max_s >= 4 * USUAL_S
+    if not has_time or not may_open(tally) or tally.costs.is_slow:
+        return False
+    # The untried faults find more, so they go first, unless they would take all the time.
+    has_long_turns = tally.costs.turn_s(tally.space.nodes[0]) >= _LONG_TURN_S
+    return not now.due_faults or (has_long_turns and not tally.failures)
 
 
 def _is_turn_of_shut_out_workloads(now: Situation) -> bool:
@@ -208,6 +222,7 @@ POLICIES = (
     Policy(_is_turn_of_five_nodes, (five_nodes_mix,), varies_load=False),
     Policy(_is_turn_of_shut_out_workloads, (shut_out_mix,), varies_load=False),
     Policy(_has_time_for_one_node, (restart_mix,), varies_load=False),
+    Policy(_is_turn_of_lagging_nodes, (lagging_nodes_mix,), varies_load=False),
     Policy(_may_open_slow_system, (five_node_restarts_mix,), varies_load=False),
     Policy(_named_fault_needs_own_run, (deep_mix,)),
     Policy(_named_pair_is_due, (pairs_mix, broad_mix, deep_mix)),

@@ -12,6 +12,7 @@ from crosswind.harness.hunt.planner.costs import (
 from crosswind.harness.hunt.planner.shallow import ShallowBugs
 from crosswind.harness.hunt.space import ALL_PAIRS, CALM, Space
 from crosswind.nemesis import does_of
+from crosswind.nemesis.leader.rotate import Rotate
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.process.clock import Clock
 from crosswind.reports.hunt.journal import (
@@ -126,7 +127,8 @@ class Tally:
             if mix.turns:
                 # A fault within a pair hits only one node, so it still has to be tried alone.
                 self.effective_in_pairs.update(outcome.faults_tried)
-            else:
+            elif not (mix.nemeses == (Rotate.name,) and self.space.is_optional(mix.nodes)):
+                # On five nodes `rotate` begins with another target, so it still needs its turn on the usual cluster.
                 self.tried.update(outcome.faults_tried)
             if outcome.is_judged:
                 self.tried.update(mix.shapes)

@@ -198,3 +198,8 @@ def test_a_first_run_that_hangs_is_unknown_and_no_bad_input():
 
 def test_a_slow_system_gets_restarts_on_five_nodes():
     assert any(mix.nodes == 5 and "rotate" in mix.nemeses for mix in mixes(timed_hunt(time_s=600))[:5])
+
+
+def test_a_quick_system_gets_an_election_among_five_unequal_logs():
+    summary = hunted(correct, time_s=600)
+    assert (("rotate",), 5) in [(mix.nemeses, mix.nodes) for mix in mixes(summary)]
