@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -41,10 +41,11 @@ from crosswind.harness.log import sent_to_parent
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.run import UnsavedViolationError, again, only_time_undecided
+from crosswind.nemesis import does_of
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports import words
 from crosswind.reports.hunt.failures import failures_in
-from crosswind.reports.hunt.journal import Outcome
+from crosswind.reports.hunt.journal import Failure, Outcome
 from crosswind.reports.hunt.names import LOST_WRITE, NO_FAULT, Name, harms, is_excluded
 from crosswind.reports.page.html import render
 from crosswind.reports.stored.record import LATEST, RecordError, Run, RunDirectory, load
@@ -214,6 +215,7 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
 
     failures = [folded(failure, attempt) for failure in failures_in(run, measured, findings)]
     if failures:
+        forget_hidden_scenarios(outcome, failures)
         suspects = [
             failure
             for failure in failures
@@ -284,6 +286,21 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
     outcome.points = metadata.get("crash_points", [])
     progress = (verdict.evidence for verdict in run.verdicts or () if verdict.checker == "progress")
     outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
+
+
+def forget_hidden_scenarios(outcome: Outcome, failures: Sequence[Failure]) -> None:
+    """Take the scenarios that came after a run's first failure for untried, so that they get a healthy cluster.
+
+    After one violation of Raft's rules, the logs may be broken, and a second bug cannot be told from its consequences.
+    """
+    earlier_steps = min((failure.schedule for failure in failures), key=len)
+    earlier_faults = {step["nemesis"] for step in earlier_steps}
+
+    def was_judged(fault: str) -> bool:
+        return fault in earlier_faults or not does_of(fault).is_scenario
+
+    outcome.effective = tuple(filter(was_judged, outcome.effective))
+    outcome.unproven = tuple(filter(was_judged, outcome.unproven))
 
 
 def _client_warnings(run: Run) -> dict[str, str]:

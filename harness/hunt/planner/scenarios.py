@@ -13,6 +13,8 @@ from crosswind.reports.hunt.journal import Mix
 
 # A run is judged only at its end, and its first violation hides later ones. But each run also costs a start.
 SCENARIOS_PER_RUN = 7
+# A system that has failed in a scenario is likely to fail in others.
+SCENARIOS_PER_RUN_AFTER_FAILURE = 3
 # The time for one scenario with the recovery after it, and what the restarts of its nodes add. A scenario that gets no
 # turn needs another run, whereas spare time goes to those that have missed a step (benchmarks/black_box).
 _SCENARIO_S = 2.5
@@ -33,13 +35,18 @@ def scenarios_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], ma
     if not due or max_s < SHORTEST_S:
         return None
 
-    # A system may be unable to use our disks. So the scenarios that need them come last, and share only one run.
+    # Those that an earlier run did not get to go first, so that they cannot be last again.
     rng.shuffle(due)
+    due.sort(key=lambda candidate: -tally.uses[candidate[0]])
+
+    # A system may be unable to use our disks. So the scenarios that need them come last, and share only one run.
     with_disks = [candidate for candidate in due if tally.space.alone[candidate].needs_disks]
     without_disks = [candidate for candidate in due if candidate not in with_disks]
     if without_disks and any(tally.uses[fault] for fault, _ in with_disks):
         with_disks = []
-    chosen = [*without_disks, *with_disks][:SCENARIOS_PER_RUN]
+    has_failed = any(does_of(fault).is_scenario for name, _, _ in tally.failures for fault in name.faults)
+    count = SCENARIOS_PER_RUN_AFTER_FAILURE if has_failed else SCENARIOS_PER_RUN
+    chosen = [*without_disks, *with_disks][:count]
     faults = tuple(fault for fault, _ in chosen)
     _, nodes = chosen[0]
 
