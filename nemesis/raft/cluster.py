@@ -21,6 +21,8 @@ REPLICATION: tuple[Kind, ...] = ("append", "append-reply", "snapshot", "snapshot
 # A "moment" is this share of a step's timeout. It is long enough for a node to react to a message, and about as long as
 # the shortest election timeout.
 MOMENT_SHARE = 0.1
+# A node stands for election at least twice in this many moments.
+_TWO_ELECTIONS = 4.0
 # New messages end a wait at once. Deliveries and clients' answers are noticed at this interval.
 _POLL_S = 0.01
 
@@ -195,14 +197,23 @@ class RaftCluster:
         self.cut(*CANDIDACY, *BALLOTS)
         self.release(*CANDIDACY, sender=candidates, to=voters)
         self.release(*BALLOTS, sender=voters, to=candidates)
-        append = await self.expect(
-            f"{' or '.join(candidates)} wins an election",
-            "append",
-            sender=candidates,
-            where=lambda append: append.term > last_term,
-        )
+
+        def is_new(append: Sent) -> bool:
+            return append.term > last_term
+
+        if by and not await self.watch_for("append", sender=candidates, where=is_new, moments=_TWO_ELECTIONS):
+            await self._let_candidates_catch_up(by)
+        step = f"{' or '.join(candidates)} wins an election"
+        append = await self.expect(step, "append", sender=candidates, where=is_new)
         self.cut(*CANDIDACY, *BALLOTS)
         return Elected(append.sender, append.term, next(node for node in voters if node != append.sender))
+
+    async def _let_candidates_catch_up(self, voter: str) -> None:
+        """Pause a voter for a while if it has no pre-votes, because it then spends each term's vote on itself."""
+        if self.sent("vote", sender=voter) and not self.sent("pre-vote"):
+            await self.pause(voter)
+            await self.wait(_TWO_ELECTIONS)
+            await self.resume(voter)
 
     async def depose(self, leader: str) -> None:
         """Make a leader step down, by the lack of replies or by another node's candidacy. No node wins instead."""

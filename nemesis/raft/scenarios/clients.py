@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached
-from crosswind.nemesis.raft.scenarios.steps import replace_leader, strand_entries
-
-# The share of a moment in which a client's request reaches a node.
-REQUEST_ARRIVES = 0.2
+from crosswind.nemesis.raft.scenarios.steps import REQUEST_ARRIVES, replace_leader, strand_entries
 
 
 async def deposed_read(raft: RaftCluster) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached
 from crosswind.nemesis.raft.scenarios.steps import (
+    STRANDED_ENTRIES,
     has_entries,
     is_granted,
     read_without_leader,
@@ -15,8 +16,6 @@ from crosswind.nemesis.raft.traffic import Sent
 
 # How often a candidate may find that the voter has already stood in its term.
 MAX_ELECTIONS = 6
-# A new leader may add an entry of its own, and then gets a write. The old leader needs more to have the longer log.
-STRANDED_ENTRIES = 4
 # A system that takes a snapshot after more entries than this never sends one in a scenario.
 ENTRIES_FOR_SNAPSHOT = 120
 CONCURRENT_WRITES = 8

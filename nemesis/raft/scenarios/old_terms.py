@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import Elected, RaftCluster
-from crosswind.nemesis.raft.scenarios.steps import strand_entries
+from crosswind.nemesis.raft.scenarios.steps import REQUEST_ARRIVES, strand_entries
 from crosswind.nemesis.raft.traffic import Sent
 
-# More than the entries that replace them, and the write that follows.
-OLD_ENTRIES = 4
+# More than the entries that replace them, and the two writes that follow, even if each leader adds an empty entry.
+OLD_ENTRIES = 7
 
 
 async def figure_eight(raft: RaftCluster) -> None:
@@ -37,20 +37,22 @@ async def old_match(raft: RaftCluster) -> None:
     await raft.depose(rival.leader)
     last = await raft.elect(first, by=rival.leader)
 
-    # Most leaders count replicas when a reply arrives. One from the follower itself could correct its matchIndex.
+    appends = raft.sent("append", sender=first, where=lambda append: append.term == last.term)
+    log_end = max(append.last_index or 0 for append in appends)
+
+    def is_progress(reply: Sent) -> bool:
+        return reply.term == last.term and reply.reaches(log_end + 1)
+
+    # Most leaders count replicas when a new entry is acknowledged. The follower's reply would correct its matchIndex.
     raft.connect(first, rival.leader)
-    raft.hold("append-reply", to=first, where=lambda reply: reply.body.success and reply.term == last.term)
-    ack = await raft.expect(
-        "the rival acknowledges a heartbeat",
-        "append-reply",
-        to=first,
-        where=lambda reply: reply.body.success and reply.term == last.term,
-    )
+    raft.hold("append-reply", to=first, where=is_progress)
+    raft.write(first)
+    ack = await raft.expect("the rival acknowledges a new entry", "append-reply", to=first, where=is_progress)
     raft.cut("append", sender=first)
     is_shorter = not ack.reaches(raft.last_index + OLD_ENTRIES)
     raft.require("the first leader's log is shorter than before", is_shorter, is_chance=False)
     raft.write(first)
-    await raft.wait(0.3)
+    await raft.wait(REQUEST_ARRIVES)
     await raft.deliver("the first leader counts replicas", ack)
     await raft.wait_for_clients()
 
@@ -101,6 +103,11 @@ async def _deliver_old_entry(raft: RaftCluster, index: int, elected: Elected) ->
     raft.require(step, not has_own_entry(append), is_chance=False)
     companions = raft.sent("append", where=lambda other: other.parcel is append.parcel)
     raft.require(step, not any(map(has_own_entry, companions)))
+
+    if index == raft.last_index + 1:
+        # A leader may look at the term of its last entry, in place of the one that it commits.
+        raft.write(elected.leader)
+        await raft.wait(REQUEST_ARRIVES)
 
     step = "a majority has the old entry"
     await raft.deliver(step, append)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import Elected, RaftCluster
-from crosswind.nemesis.raft.scenarios.steps import strand_entries
+from crosswind.nemesis.raft.scenarios.steps import STRANDED_ENTRIES, strand_entries
 
 
 async def repaired_leads(raft: RaftCluster) -> None:
@@ -27,8 +27,9 @@ async def repaired_restarts(raft: RaftCluster) -> None:
 
 
 async def _replace_entry_of_leader(raft: RaftCluster) -> Elected:
-    """Let a successor commit another entry at the leader's last index, without the third node. Then isolate it."""
-    await strand_entries(raft, 1)
+    """Let a successor replace the end of the leader's log, without the third node. Then isolate it."""
+    # The successor has fewer entries, so overwriting alone does not remove all of these.
+    await strand_entries(raft, STRANDED_ENTRIES)
     successor = await raft.elect(*raft.followers)
     raft.connect(successor.leader, raft.leader)
     await raft.commit(successor.leader)

@@ -7,6 +7,11 @@ import asyncio
 from crosswind.nemesis.raft.cluster import Elected, RaftCluster
 from crosswind.nemesis.raft.traffic import Sent
 
+# The share of a moment in which a client's request reaches a node.
+REQUEST_ARRIVES = 0.2
+# A new leader may add an entry of its own, and then gets a write. The old leader needs more to have the longer log.
+STRANDED_ENTRIES = 4
+
 
 async def strand_entries(raft: RaftCluster, count: int) -> list[asyncio.Task[bool]]:
     """Let the leader append entries that reach no follower, and isolate it. Return the writes, which now wait."""
