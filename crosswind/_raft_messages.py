@@ -65,11 +65,13 @@ class AppendEntriesReply(_Record, frozen=True, tag=True):
     """A follower's reply.
 
     match_index: the last index that a success acknowledges; None if the format leaves that to the request
+    counted_term: if the reply's term cannot be known, the term for which its receiver counts it; otherwise 0
     """
 
     term: int
     success: bool
     match_index: int | None = None
+    counted_term: int = 0
 
 
 class InstallSnapshot(_Record, frozen=True, tag=True):

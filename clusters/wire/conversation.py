@@ -142,8 +142,8 @@ class DuplexConversation(Conversation):
 
     def __init__(self, mapping: FieldMapping, bodies: Bodies) -> None:
         super().__init__(mapping, bodies, in_order=False)
-        # {whether the server sent it: the term of that end's latest AppendEntries}
-        self._append_terms = {False: 0, True: 0}
+        # {whether the server sent it: the terms of that end's AppendEntries}
+        self._append_terms: dict[bool, set[int]] = {False: set(), True: set()}
 
     def read(self, is_reply: bool, call: Call) -> Read | None:
         """Return the message in a call. Here `is_reply` only tells that the server sent it."""
@@ -155,15 +155,19 @@ class DuplexConversation(Conversation):
 
         body = message.body
         if isinstance(body, AppendEntries):
-            self._append_terms[is_reply] = body.term
+            self._append_terms[is_reply].add(body.term)
         elif isinstance(body, AppendEntriesReply):
             if body.success and body.match_index is None:
                 raise Unclear(
                     "a reply does not say which entries it acknowledges; name its match_index in Raft(…, fields=…)"
                 )
-            if not body.term:
-                # The leader cannot tell the reply's term either, so it counts the reply for its latest one.
-                return message._replace(body=replace(body, term=self._append_terms[not is_reply]))
+            terms = self._append_terms[not is_reply]
+            if body.term or not terms:
+                return message
+            if len(terms) == 1:
+                return message._replace(body=replace(body, term=max(terms)))
+            # The leader counts the reply for its latest term. But it may be late, and so promises nothing.
+            return message._replace(body=replace(body, counted_term=max(terms)))
         return message
 
 

@@ -113,7 +113,7 @@ def _acknowledgements(recording: Recording) -> Iterator[tuple[Reign, int, Paired
             link = (message.sender, body.term, message.receiver)
             sent_indices[link] = max(sent_indices[link], last_index(body))
         elif isinstance(body, AppendEntriesReply) and body.success:
-            reign = recording.reigns.get(message.receiver, term_of(message, request))
+            reign = recording.reigns.get(message.receiver, body.counted_term or term_of(message, request))
             if reign is None:
                 continue
             link = (reign.leader, reign.term, message.sender)

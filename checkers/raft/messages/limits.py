@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from crosswind._raft_messages import AppendEntriesReply
 from crosswind.checkers.raft.messages.conditions import Conditions
-from crosswind.checkers.raft.messages.recording import Recording
+from crosswind.checkers.raft.messages.recording import Recording, may_be_late
 
 
 class Limit(NamedTuple):
@@ -62,7 +62,11 @@ def of_format(checker: str, recording: Recording) -> Iterator[Limit]:
         )
     if not any(isinstance(reply.body, AppendEntriesReply) and reply.body.match_index for reply, _ in replies):
         reason = "no reply tells which entries it acknowledges"
-        if checker == "monotone":
-            yield Limit("a candidate had lost entries", ("log-lost",), reason)
-        else:
-            yield Limit("votes went only to logs that were up to date", ("vote-for-less",), reason)
+    elif any(may_be_late(reply) for reply, _ in replies):
+        reason = "some replies do not tell in which term they acknowledge entries"
+    else:
+        return
+    if checker == "monotone":
+        yield Limit("a candidate had lost entries", ("log-lost",), reason)
+    else:
+        yield Limit("votes went only to logs that were up to date", ("vote-for-less",), reason)

@@ -72,7 +72,7 @@ class Recording:
         if not self.setup.voters or self.end_ns is None:
             gaps.append(Gap(0, "the recording was cut short"))
         for message, request in self.messages:
-            if request is None and is_accepted(message) and not message.body.term:
+            if request is None and is_accepted(message) and not (message.body.term or may_be_late(message)):
                 reason = "a reply has no term, and its request is not known"
                 gaps.append(Gap(message.seen_ns, reason, message.sender, message.receiver))
                 break
@@ -134,6 +134,11 @@ def is_accepted(reply: Message) -> bool:
     if isinstance(body, AppendEntriesReply):
         return body.success
     return isinstance(body, RequestVoteReply) and body.vote_granted
+
+
+def may_be_late(message: Message) -> bool:
+    """Return whether a reply counts for its receiver's latest term, although it may be from an earlier one."""
+    return isinstance(message.body, AppendEntriesReply) and message.body.counted_term > 0
 
 
 def term_of(reply: Message, request: Message | None) -> int:

@@ -72,6 +72,25 @@ def test_the_commit_of_an_older_entry_is_found(commit, kinds):
     assert [anomaly.kind for anomaly in anomalies] == kinds
 
 
+@pytest.mark.parametrize(("is_acknowledged", "kinds"), [(True, []), (False, ["commit-without-majority"])])
+def test_a_reply_that_may_be_late_counts_for_a_commit_but_shows_no_term(is_acknowledged, kinds):
+    traffic = [
+        *election(CALLER, 1, (1, 0)),
+        append(CALLER, 1, (1, 0), 1, (b"old", 2, 1)),
+        *election(CALLER, 3, (2, 1)),
+        append(CALLER, 3, (2, 1), 1, (b"new", 3, 3)),
+        ack(SERVER, 3 if is_acknowledged else 2),
+        append(CALLER, 3, (3, 3), 3),
+    ]
+    wire = Wire(Recorded.raft).carry(traffic)
+    assert wire.bodies[-2].term == 0
+    wire.now_ns += 1
+    wire.carry([])
+    recording = Recording(lambda: wire.lines(object))
+    anomalies = commit_needs_majority(recording, Conditions.of(recording, History()))
+    assert [anomaly.kind for anomaly in anomalies] == kinds
+
+
 def test_a_pickle_is_never_run(tmp_path):
     class MakesFolder:
         def __reduce__(self):
