@@ -38,8 +38,9 @@ LIVENESS_BUGS = {
 SAFETY_BUGS = [
     name for name, mutant in MUTANTS.items() if name not in LIVENESS_BUGS and not mutant.only_simulated
 ]
-# The orchestrator promises to notice damaged files, which a hunt tests only on request.
-FLAGS = (f"--system={HERE / 'store.py'}", "--include=bit-rot", "--time-limit=3m")
+FLAGS = (f"--system={HERE / 'store.py'}", "--time-limit=3m")
+# A hunt damages files only on request, and these two bugs need that.
+WITH_BIT_ROT = {"no-checksum", "empty-start", CORRECT}
 
 
 def main() -> int:
@@ -59,6 +60,8 @@ def main() -> int:
         folder.mkdir(parents=True)
         env = {**os.environ, MUTANT: "" if bug == CORRECT else bug}
         flags = [*FLAGS, f"--seed={options.seed}", *hunt_flags]
+        if bug in WITH_BIT_ROT:
+            flags.append("--include=bit-rot")
         as_expected, row = first_failure(flags, env, folder, has_bug=bug != CORRECT)
         all_as_expected &= as_expected
         print("|", " | ".join(map(str, [bug, *row])), "|", flush=True)
