@@ -25,6 +25,7 @@ from typing import Any
 from crosswind.clusters.disks import control
 from crosswind.clusters.disks.damage import damage
 from crosswind.clusters.disks.flipped import Flipped
+from crosswind.clusters.disks.fuse import old_errors
 from crosswind.clusters.disks.fuse.mounting import Way, find_way, remove_dead
 from crosswind.clusters.disks.fuse.server import Server
 from crosswind.clusters.disks.states import NOTHING, Choice, Crashed, State
@@ -172,7 +173,12 @@ class Daemon:
 
         Return how many requests the previous fault affected.
         """
-        return {"affected": self._server.harm(how, delay_s)}
+        affected_count = self._server.harm(how, delay_s)
+        # On a disk that stands still, the wait for a writeback would never end.
+        if not self.state() and (paths := self._server.take_failed_writebacks()):
+            files = [self._directory / path for path in paths]
+            subprocess.run([sys.executable, "-I", old_errors.__file__, *files], check=False)
+        return {"affected": affected_count}
 
     def state(self) -> str:
         """Return "off", "slow", "failing", "full" or "standing still", or "" for a disk that works."""

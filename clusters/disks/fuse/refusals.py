@@ -55,6 +55,7 @@ class Refusals:
         self._under_way: list[_Range] = []
         # {node id: the pages that were dropped, and are still not cached}. A program's retries there need not wait.
         self._dropped_pages: dict[int, set[int]] = {}
+        self._failed_writebacks: set[int] = set()
 
     @property
     def are_under_way(self) -> bool:
@@ -64,9 +65,17 @@ class Refusals:
         """Note that the kernel may have cached more pages of a file."""
         self._dropped_pages.pop(node_id, None)
 
+    def take_failed_writebacks(self) -> set[int]:
+        """Return the node ids of the files whose writeback was refused since the last call."""
+        node_ids = self._failed_writebacks
+        self._failed_writebacks = set()
+        return node_ids
+
     def refuse(self, device: int, node_id: int, body: memoryview, answer: Callable[[], None]) -> None:
         """Drop the cached pages of a WRITE request, and then call `answer`, possibly in another thread."""
         refused = _Range.of(node_id, body)
+        if refused.is_writeback:
+            self._failed_writebacks.add(node_id)
         dropped_pages = self._dropped_pages.setdefault(node_id, set())
         last_page = (refused.end - 1) // PAGESIZE
         if last_page in dropped_pages:

@@ -162,6 +162,14 @@ class Server:
         self._release_slow()
         return affected_requests
 
+    def take_failed_writebacks(self) -> list[str]:
+        """Return the paths of the files whose writeback was refused since the last call."""
+        node_ids = self._refusals.take_failed_writebacks()
+        if not node_ids:
+            return []
+        with self.lock:
+            return [os.fsdecode(path) for path, node in self.tree.walk() if node.number in node_ids]
+
     def _release_slow(self) -> None:
         """Wake the requests that the `slow` fault delays. Later requests wait for a new event."""
         old_event = self._fault_changed

@@ -533,3 +533,20 @@ def test_the_example_of_the_page(tmp_path: Path) -> None:
         exec(text, names)
         with mount(tmp_path) as disk, nullcontext() if holds else pytest.raises((AssertionError, OSError)):
             names["test_keeps_what_it_has_acknowledged"](disk)
+
+
+@pytest.mark.parametrize("fault", [Disk.fail, Disk.fill])
+def test_after_the_heal_only_an_earlier_descriptor_gets_the_error_of_a_writeback(disk, folder, fault):
+    path = folder / "mapped"
+    path.write_bytes(b"old")
+    stores_and_dies = (
+        "import mmap, os, sys; m = mmap.mmap(os.open(sys.argv[1], 2), 3); m[:] = b'new'; os._exit(0)"
+    )
+    with path.open("rb") as earlier:
+        fault(disk)
+        subprocess.run([sys.executable, "-c", stores_and_dies, path], check=True)
+        assert disk.heal() > 0
+        with path.open("rb") as later:
+            os.fsync(later.fileno())
+        with pytest.raises(OSError, match=r"Input/output error|No space"):
+            os.fsync(earlier.fileno())
