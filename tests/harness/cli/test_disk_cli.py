@@ -32,6 +32,12 @@ def test_a_directory_gets_a_disk_and_is_itself_again(
         assert [path.name for path in tmp_path.iterdir()] == ["before"]
         os.kill(control.ask(tmp_path, "pid"), signal.SIGKILL)
     finally:
-        assert "is an ordinary directory again" in disk("unmount")
+        output = disk("unmount")
     assert [path.name for path in tmp_path.iterdir()] == ["before"]
+    # Each new disk removes all dead ones, so a test beside this one may have been quicker.
+    if "has no disk" in output:
+        disk("mount")
+        os.kill(control.ask(tmp_path, "pid"), signal.SIGKILL)
+        output = disk("unmount")
+    assert "is an ordinary directory again" in output
     assert "has no disk; create one with `crosswind disk mount" in disk("unmount")
