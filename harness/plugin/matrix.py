@@ -31,11 +31,11 @@ Options = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class DefaultRun:
-    """One run of the matrix. Its fields are those of a `Plan`."""
+    """One run of the matrix. Its fields are those of a `Plan`. Without a time limit, its faults decide its length."""
 
     workload: str
     nemeses: tuple[str, ...]
-    time_limit_s: float
+    time_limit_s: float | None
     snapshot_entries: int
 
 
@@ -54,7 +54,7 @@ RUNS = (
 # On local processes, delays have found nothing that the other runs miss. In containers they also test the gateway.
 RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))
 # Scenarios bring about what random faults seldom do. All of them would take a minute, so this run has the quick ones.
-SCENARIOS_RUN = DefaultRun("append", (QUICK_SCENARIOS.name,), QUICK_SCENARIOS.usual_time_s, 600)
+SCENARIOS_RUN = DefaultRun("append", (QUICK_SCENARIOS.name,), None, 600)
 # This fault takes the place of one that the cluster or the machine does not allow.
 FALLBACK = "kill"
 
@@ -121,7 +121,9 @@ def _add_run(selection: Selection, run: DefaultRun, base: Plan, options: Options
         else:
             nemeses.append(fault)
 
-    settings: dict[str, Any] = {"time_limit_s": run.time_limit_s}
+    settings: dict[str, Any] = {}
+    if run.time_limit_s is not None:
+        settings["time_limit_s"] = run.time_limit_s
     if base.attach:
         selection.left_out.append("frequent snapshots: a running cluster keeps its settings")
     elif "RAFT_SNAPSHOT_ENTRIES" not in os.environ:
@@ -155,7 +157,9 @@ def _obstacle_to_scenarios(base: Plan) -> str | None:
         return f"they need exactly {VOTERS} nodes"
     if base.cluster == "local" and os.environ.get("TLS_DIR"):
         return "encrypted messages cannot be read"
-    return _obstacle(QUICK_SCENARIOS.name, base)
+    if QUICK_SCENARIOS.name not in supported(base.cluster):
+        return f"the cluster {base.cluster} cannot hold single messages"
+    return None
 
 
 def _raft_plan(seed: int) -> Plan:
