@@ -40,7 +40,7 @@ from crosswind.applications.report.text import summary
 from crosswind.applications.results.judgement import Judgement
 from crosswind.applications.results.result import RECOVER_S, TRIAL_VARIABLE, Exploration, Point
 from crosswind.checkers.verdict import Validity
-from crosswind.clusters.proxies.taps import LATE_S
+from crosswind.clusters.proxies.traps import LATE_S
 from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.arguments import Roles, SystemLike, checks_keywords
 from crosswind.harness.commands import current_test

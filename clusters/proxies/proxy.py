@@ -15,7 +15,8 @@ from crosswind.clusters.machine.capture import Captured
 from crosswind.clusters.machine.host import accept
 from crosswind.clusters.proxies.links import CutKind, End, Flow, Link
 from crosswind.clusters.proxies.refusals import Opening
-from crosswind.clusters.proxies.taps import Fate, Side, Tap
+from crosswind.clusters.proxies.taps import Tap
+from crosswind.clusters.proxies.traps import Fate, Side
 
 # Linux: the least time before lost data is sent again, and before a lost SYN is. Both double every time.
 RETRANSMIT_S = 0.2

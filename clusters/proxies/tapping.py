@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Literal
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.proxies.network import CUT_SEEN_WITHIN_S
 from crosswind.clusters.proxies.polls import Changes, Polls
-from crosswind.clusters.proxies.taps import LATE_S, Fate, Losing, Taps, Trap
+from crosswind.clusters.proxies.taps import Taps
+from crosswind.clusters.proxies.traps import LATE_S, Fate, Losing, Trap
 
 if TYPE_CHECKING:
     from crosswind._records import CallReports

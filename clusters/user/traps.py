@@ -14,7 +14,7 @@ from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.process_tree import INDEPENDENT_CHILDREN
 from crosswind.clusters.proxies.gate import AdvanceReport, RequestReport
-from crosswind.clusters.proxies.taps import LATE_S
+from crosswind.clusters.proxies.traps import LATE_S
 
 
 class Traps:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Literal, Self
 
-from crosswind.clusters.proxies.taps import LATE_S
+from crosswind.clusters.proxies.traps import LATE_S
 from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.clusters.user.base import Described
 from crosswind.harness.arguments import FaultLike, RoleLike, Roles, SystemLike, checks_keywords

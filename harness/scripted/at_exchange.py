@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Literal
 
-from crosswind.clusters.proxies.taps import ALSO_BEFORE, KILLS, LATE_S, SIDES
+from crosswind.clusters.proxies.traps import ALSO_BEFORE, KILLS, LATE_S, SIDES
 from crosswind.clusters.user.traps import Traps
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted.blocks import Block

@@ -38,7 +38,8 @@ from crosswind.applications.results.result import (
 )
 from crosswind.clusters.disks.points import is_point
 from crosswind.clusters.machine.addresses import Pair
-from crosswind.clusters.proxies.taps import ALSO_BEFORE, SENT, WHEN_IDLE
+from crosswind.clusters.proxies.taps import SENT
+from crosswind.clusters.proxies.traps import ALSO_BEFORE, WHEN_IDLE
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.harness.scripted.at_exchange import ADVERTISE

@@ -19,7 +19,7 @@ from crosswind.applications.explore.running.scenario import Scenario
 from crosswind.applications.explore.running.standby import Standby
 from crosswind.applications.results.grouping import symptoms_of
 from crosswind.applications.results.result import RECOVER_S, SAME_POLL, Message, Outcome, Point, Trial
-from crosswind.clusters.proxies.taps import LATE_S
+from crosswind.clusters.proxies.traps import LATE_S
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime
 from crosswind.harness.scripted.blocks import Block

@@ -12,11 +12,12 @@ from collections.abc import Callable
 
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
-from crosswind.clusters.proxies.taps import Fate, Side, Tap, Taps, Wire
+from crosswind.clusters.proxies.taps import Tap, Taps, Wire
 from crosswind.clusters.proxies.tls import problems
 from crosswind.clusters.proxies.tls.decryptor import Decryptor
 from crosswind.clusters.proxies.tls.ends import End
 from crosswind.clusters.proxies.tls.hello import Hello, NoHello, read_hello
+from crosswind.clusters.proxies.traps import Fate, Side
 
 # A caller that closes so soon after the certificate, and has sent nothing, may have refused it.
 REFUSES_WITHIN_S = 3.0
