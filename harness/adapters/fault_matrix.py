@@ -8,8 +8,8 @@ from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.clusters.user.backends.hosts import HostsCluster
 from crosswind.clusters.user.backends.running import FAULTS
 from crosswind.harness.adapters import orchestrator
-from crosswind.harness.adapters.system import CLUSTERS as OF_USERS
-from crosswind.harness.adapters.system import supported
+from crosswind.harness.adapters.backends import CLUSTERS as OF_USERS
+from crosswind.harness.adapters.backends import supported
 from crosswind.nemesis import does_of
 
 # {backend: its cluster class}. A backend is named by the attribute of a user's class that says where its nodes come

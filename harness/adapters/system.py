@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import copy
 import itertools
 import sys
-import time
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from statistics import fmean
 from typing import Any, cast
 
 from crosswind.checkers.run_facts import RunFacts
@@ -22,18 +19,20 @@ from crosswind.clusters.logs.settings import LogSettings
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.actions import actions_of
-from crosswind.clusters.user.backends.compose import ComposeCluster
-from crosswind.clusters.user.backends.hosts import HostsCluster
-from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.clusters.user.backends.machines import SshCluster
-from crosswind.clusters.user.backends.running import RunningCluster
 from crosswind.clusters.user.base import Described
-from crosswind.clusters.user.clients.client import is_async
 from crosswind.clusters.user.clients.unexpected import UnexpectedErrors
 from crosswind.clusters.user.layout import MOST_OF_A_ROLE, Layout
 from crosswind.clusters.user.options import Options
 from crosswind.clusters.user.versions import Versions, check_versions, upgradable
-from crosswind.harness.clients.client_processes import ClientProcesses
+from crosswind.harness.adapters.backends import (
+    backend_of,
+    check_installed,
+    new_cluster,
+    node_names,
+    supported,
+)
+from crosswind.harness.adapters.user_run import UserClients, UserPhases
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.load_phases import AroundLoad
 from crosswind.harness.clock import Clock
@@ -53,19 +52,15 @@ from crosswind.harness.planning.network import (
 )
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.planning.scenarios import check_voters
-from crosswind.harness.planning.time_budget import TimeBudget
-from crosswind.harness.protocols import Client, Clients, Slot
 from crosswind.harness.trial import System
 from crosswind.harness.watch import Watch
 from crosswind.nemesis import NEMESES, does_of, listed_faults
 from crosswind.nemesis.does import declared
-from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import AT_CLIENTS, Nemesis, Step
 from crosswind.nemesis.operator.maintenance import Maintenance, in_background
 from crosswind.nemesis.operator.upgrade import Upgrade
-from crosswind.nemesis.schedule import lacking
 from crosswind.nemesis.targets import aimed_at
-from crosswind.reports.secrets import learn, learn_settings
+from crosswind.reports.secrets import learn
 from crosswind.system import SYSTEMS
 from crosswind.system.description import Description
 from crosswind.system.loading import WORKLOAD, LoadError, fresh, is_own, load, name_of
@@ -82,9 +77,6 @@ from crosswind.workloads.own import OwnWorkload
 from crosswind.workloads.watch import Watches
 from crosswind.workloads.workload import Workload
 
-Backend = type[SystemCluster] | type[ComposeCluster] | type[RunningCluster]
-# {attribute of a system's class: the cluster that it runs in}. A class that has only `roles` gets the first.
-CLUSTERS: dict[str, Backend] = {"start": SystemCluster, "compose": ComposeCluster, "nodes": RunningCluster}
 # Fault lengths are made for a system that has a new leader within this time (nemesis/bursts.py).
 USUAL_FAILOVER_S = 0.6
 REHEARSAL_DEADLINE_S = 15.0
@@ -187,7 +179,7 @@ class UserSystem(System[Described]):
         """Return the layout of the system's nodes. `nodes` is their number, unless the class lists its own nodes."""
         if nodes not in self._layouts:
             with self._as_plan_error():
-                layout = self.backend.layout_of(self.description, _node_names(self.description, nodes))
+                layout = self.backend.layout_of(self.description, node_names(self.description, nodes))
                 self.backend.raft_of(self.description, layout)  # This checks the class's `raft`.
             self._layouts[nodes] = layout
         return self._layouts[nodes]
@@ -516,23 +508,27 @@ class UserSystem(System[Described]):
         machine_facts = {"machines": cluster.machines()} if isinstance(cluster, SshCluster) else {}
         return cast(RunFacts, cluster.logs.facts() | machine_facts)
 
-    def clients(self, cluster: Described) -> _Clients:
-        return _Clients(self, cluster)
+    def clients(self, cluster: Described) -> UserClients:
+        return UserClients(self.word, self.description, cluster)
 
-    def phases_of(self, cluster: Described, load: Load, watch: Watch) -> _Phases:
+    def phases_of(self, cluster: Described, load: Load, watch: Watch) -> UserPhases:
         answered_methods = {name for workload_load in load.loads for name in workload_load.workload.answers}
         expect_returns(self.description.Client, answered_methods)
         if self.has_sql:
             sql_variations = self.sql_variations(load.plan)
             load.facts["sql_variations"] = variations.joined(sql_variations)
-            cast(_Clients, load.clients).sql = load.plan.seed, sql_variations
+            cast(UserClients, load.clients).sql = load.plan.seed, sql_variations
 
         # A driver needs a while to find its servers again, so a fault also explains the errors soon after it.
         unexpected_errors = UnexpectedErrors(lambda: load.had_fault_within(cluster.options.catch_up_s))
-        cast(_Clients, load.clients).unexpected_errors = unexpected_errors
+        cast(UserClients, load.clients).unexpected_errors = unexpected_errors
         load.facts["unexpected_errors"] = unexpected_errors.counts
-        return _Phases(
-            cluster, AroundLoad(cluster, load, watch), self.pace, unexpected_errors, load.plan.budget
+        return UserPhases(
+            cluster,
+            AroundLoad(cluster, load, watch),
+            REHEARSAL_DEADLINE_S * self.pace,
+            unexpected_errors,
+            load.plan.budget,
         )
 
     def mistake(self, crash: BaseException) -> BaseException:
@@ -561,103 +557,6 @@ class UserSystem(System[Described]):
             raise PlanError.about(f"--system={self.word}", f"{error}{self.description.hint()}") from None
 
 
-class _Clients(Clients):
-    has_sessions = False
-    sql: tuple[int, tuple[str, ...]] | None = None  # the seed and the variations of the SQL client
-
-    def __init__(self, system: UserSystem, cluster: Described) -> None:
-        self._system_reference = system.word
-        self._cluster = cluster
-        self.blocking = not is_async(system.description.Client)
-        self.unexpected_errors = UnexpectedErrors()
-        self._processes: ClientProcesses | None = None
-
-    @contextlib.asynccontextmanager
-    async def in_processes(self, count: int) -> AsyncIterator[None]:
-        with contextlib.ExitStack() as stack:
-            if count:
-                self._processes = ClientProcesses(self._system_reference, count)
-                self.blocking = True
-                stack.callback(self._processes.close)
-                await self._processes.start()
-            yield
-
-    def cpu_s(self) -> float:
-        return fmean(self._processes.cpu_s) if self._processes else 0.0
-
-    def sites(self, role: str) -> dict[str, str | None]:
-        return {node: node for node in self._cluster.layout.served}
-
-    def make(self, slot: Slot, process: int) -> Client:
-        client = self._cluster.client(slot.site, client_id=f"p{process}", pinned=slot.pinned)
-        client.extend_timeouts(slot.extra_s)
-        client.report_errors_to(self.unexpected_errors)
-        if self.sql is not None:
-            seed, sql_variations = self.sql
-            client.use_sql(f"{seed}/sql/{process}", sql_variations)
-        if self._processes is not None:
-            client.construct_with(self._processes.client)
-        return client
-
-
-class _Phases:
-    def __init__(
-        self,
-        cluster: Described,
-        around: AroundLoad,
-        pace: float,
-        unexpected_errors: UnexpectedErrors,
-        budget: TimeBudget | None,
-    ) -> None:
-        self._cluster = cluster
-        self._around = around
-        self._pace = pace
-        self._unexpected_errors = unexpected_errors
-        self._budget = budget
-        self._has_waited_in_vain = False  # `settled` has had its full time, and is still false.
-
-    async def begin(self) -> None:
-        await self._around.begin(REHEARSAL_DEADLINE_S * self._pace)
-
-    async def after_step(self) -> None:
-        await self._cluster.recover(lambda: in_force(self._cluster).silenced)
-
-    async def after_heal(self, began_ns: int, *, recovered: bool) -> RunFacts:
-        return cast(RunFacts, await self._cluster.traffic())
-
-    async def catch_up(self) -> RunFacts:
-        await self._around.catch_up()
-        facts = await self._wait_until_settled()
-        if last_members := await self._cluster.last_members():
-            facts["last_members"] = last_members
-        return facts
-
-    async def _wait_until_settled(self) -> RunFacts:
-        """Wait for the system's `settled`, but leave time for the final reads."""
-        settle_s = self._cluster.options.settle_s
-        if self._budget is None or settle_s <= self._budget.max_waiting_s(time.monotonic()):
-            message = await self._cluster.unsettled()
-            self._has_waited_in_vain = bool(message)
-            return {"unsettled": message}
-        within_s = self._budget.max_settling_s(time.monotonic(), self._cluster.options.catch_up_s)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(within_s):
-                return {"unsettled": await self._cluster.unsettled()}
-        message = (
-            f"`settled` was not true within the {within_s:.0f} s that the hunt had left; raise --time-limit"
-        )
-        return {"unsettled": message, "read_early": True}
-
-    async def end(self, *, recovered: bool) -> RunFacts:
-        self._unexpected_errors.stop_tolerating()
-        if not recovered:
-            return {}
-        if self._budget and self._has_waited_in_vain:
-            # Missing data has already had several times `catch_up_s` to appear.
-            return await self._around.end(max_repeat_s=self._budget.max_waiting_s(time.monotonic()))
-        return await self._around.end()
-
-
 def _why_not_copyable(plan: Plan) -> str:
     """Return why a plan's objects cannot be copied into the child process that runs among the hosts, or ""."""
     from crosswind.harness.on_hosts import uncopyable
@@ -668,56 +567,6 @@ def _why_not_copyable(plan: Plan) -> str:
         if reason := uncopyable(reference):
             return f"{name_of(reference)} cannot be copied into a process among the hosts ({reason}); {USE_SHELL}"
     return ""
-
-
-def backend_of(system: Any, network: str | None = None) -> Backend:
-    """Return the kind of cluster that a system's class asks for."""
-    system = Description.of(system)
-    if system.is_local and network in (HOSTS, SSH):
-        return HostsCluster if network == HOSTS else SshCluster
-    return CLUSTERS.get(system.way, SystemCluster)
-
-
-def new_cluster(
-    system: Description, network: str | None, seed: int, nodes: int, directory: Path, **how: Any
-) -> Described:
-    """Create the cluster for a run or a scripted test. `how` holds keyword arguments for SystemCluster."""
-    backend = backend_of(system, network)
-    if not system.is_local:  # These options concern the links of clients, which only local systems have.
-        how = {name: value for name, value in how.items() if name not in ("clients", "scripted", "decrypt")}
-    cluster = backend(system, seed, _node_names(system, nodes), data_dir=directory, **how)
-    cluster.on_start = learn_settings
-    return cluster
-
-
-def _node_names(system: Description, nodes: int) -> tuple[str, ...]:
-    """Return the node names that the system lists, or else `nodes` default names such as "node-1"."""
-    if isinstance(system.nodes, int):
-        raise PlanError(
-            f"nodes is {system.nodes!r}; expected their names. To choose their number, use --nodes"
-        )
-    if system.nodes is not None:
-        return tuple(system.nodes)
-    count = max(1, min(nodes, MOST_OF_A_ROLE))
-    return tuple(f"node-{number}" for number in range(1, count + 1))
-
-
-def supported(backend: Backend, system: Any) -> list[str]:
-    """Return the nemeses that a kind of cluster supports for a system."""
-    offered = backend.offers(system)
-    return [
-        name
-        for name, nemesis in NEMESES.items()
-        if nemesis.on == "nodes" and not lacking(nemesis, offered) and name not in backend.unfit
-    ]
-
-
-def check_installed(system: Any) -> None:
-    """Raise ClusterError, with the remedy, if something is missing that the system or one of its roles requires."""
-    if missing := Description.of(system).not_installed():
-        raise ClusterError(
-            f"not installed: {', '.join(missing)}; to install: {' && '.join(dict.fromkeys(missing.values()))}"
-        )
 
 
 def misspelled(system: Any) -> list[str]:

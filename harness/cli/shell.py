@@ -59,7 +59,8 @@ def run(options: argparse.Namespace) -> int:  # noqa: RET503
 async def _run_beside_nodes(system_name: str, nodes: int, program: Sequence[str]) -> int:
     """Start a system, run the program to its end, and return its exit code."""
     from crosswind.clusters.user.backends.hosts import HostsCluster
-    from crosswind.harness.adapters.system import UserSystem, check_installed
+    from crosswind.harness.adapters.backends import check_installed
+    from crosswind.harness.adapters.system import UserSystem
     from crosswind.harness.planning.network import refusal
     from crosswind.harness.planning.plan import subject
 

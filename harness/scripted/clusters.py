@@ -13,7 +13,8 @@ from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.clusters.user.layout import MOST_OF_A_ROLE
-from crosswind.harness.adapters.system import backend_of, check_installed, misspelled, new_cluster
+from crosswind.harness.adapters.backends import backend_of, check_installed, new_cluster
+from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.network import SIDE_CONTAINER, for_script
 from crosswind.harness.planning.plan import SIMULATOR, Plan
