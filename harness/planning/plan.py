@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -10,7 +9,7 @@ from dataclasses import asdict, dataclass, field, fields
 from importlib import import_module
 from numbers import Real
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, Protocol, cast
+from typing import Any, Literal, Protocol, cast
 
 from crosswind.checkers import OF_RAFT
 from crosswind.checkers.transactions import MODELS
@@ -33,17 +32,23 @@ from crosswind.harness.defaults import (
 )
 from crosswind.harness.errors import PlanError, known
 from crosswind.harness.planning import shapes
+from crosswind.harness.planning.faults import (
+    check_aims,
+    check_nemeses,
+    check_pairs,
+    load_user_faults,
+    names_in_history,
+    nemeses_of_steps,
+    turns_in_history,
+)
 from crosswind.harness.planning.scenarios import playable_scenarios
 from crosswind.harness.planning.time_budget import TimeBudget
-from crosswind.nemesis import AIMABLE, NEMESES
 from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
-from crosswind.nemesis.own import OwnFault
-from crosswind.nemesis.pairs import OTHERS, Pair, is_aimed, kinds_in, ways, why_not
+from crosswind.nemesis.pairs import Pair, kinds_in
 from crosswind.nemesis.raft.fault import Scenarios
-from crosswind.nemesis.raft.scenario import marked
 from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
-from crosswind.system.loading import CHECK, FAULT, LoadError, Reference, instance, is_own, load, name_of
+from crosswind.system.loading import CHECK, LoadError, Reference, is_own, load, name_of
 from crosswind.system.sql import variations
 from crosswind.workloads import MULTI_KEY, TRANSACTIONAL, WORKLOADS
 from crosswind.workloads.padding import LEAST_BYTES
@@ -135,7 +140,7 @@ class Plan:
 
         shapes.check_names(self.workloads)
         self._split_pairs()
-        self._check_nemeses()
+        check_nemeses(self.nemeses)
         self._check_consistency()
         try:
             for check in self.checks:
@@ -152,8 +157,9 @@ class Plan:
         roles = self.subject.roles(self)
         self._set("nodes", len(roles))
         self._set("not_given", tuple(name for name in self.not_given if name != "nodes"))
-        self._check_aims({**roles, **self.subject.worker_roles()})
-        self._check_pairs(roles)
+        check_aims(self.aimed_faults, {**roles, **self.subject.worker_roles()})
+        if self.turns:
+            check_pairs(self.turns, self.nemeses, self.faults(), roles)
 
         self._check_numbers()
         self._check_background_maintenance()
@@ -183,16 +189,6 @@ class Plan:
                 f"--consistency={self.consistency} --workload={self.workload}:"
                 " only txn, rw-register and phantom have this option"
             )
-
-    def _check_aims(self, roles: Mapping[str, str]) -> None:
-        """Check that each fault such as "kill:api" names an existing role or node. roles: {node: role}"""
-        roles_and_nodes = dict.fromkeys([*roles.values(), *roles])
-        for fault, (name, aim) in self.aimed_faults.items():
-            has_aim = fault != name
-            if has_aim and aim not in roles_and_nodes:
-                raise PlanError.about(
-                    f"--nemesis={fault}", f"no such role or node; there are: {', '.join(roles_and_nodes)}"
-                )
 
     def _check_orchestrator_options(self) -> None:
         """Refuse the options that the orchestrator does not have."""
@@ -237,50 +233,6 @@ class Plan:
             self._set("turns", ())
         if self.turns:
             self._set("back_to_back", True)
-
-    def _check_pairs(self, roles: Mapping[str, str]) -> None:
-        """Check that each pair of faults can be placed on these nodes in some way. roles: {node: role}"""
-        if not self.turns:
-            return
-        faults = self.faults()
-        for as_given, turn in zip(self.turns, self.turn_words, strict=False):
-            pair = Pair.parse(turn)
-            if not pair or ways(pair, faults, roles):
-                continue
-            # The pair cannot run. If the user did not say which node the second fault hits (`on`), let the error
-            # explain why it cannot hit the other nodes.
-            can_hit_others = len(roles) > 1 and is_aimed(faults[Aimed.parse(pair.second).name])
-            if not pair.on and can_hit_others:
-                pair = pair._replace(on=OTHERS)
-            raise PlanError.about(f"--nemesis={as_given}", why_not(pair, faults, roles))
-
-    def _check_nemeses(self) -> None:
-        """Check that each fault exists, and that the faults can be combined."""
-        for fault in self.nemeses:
-            name = Aimed.parse(fault).name
-            if is_own(fault):
-                continue
-            known("nemesis", name, NEMESES)
-            has_aim = fault != name
-            if has_aim and name not in AIMABLE:
-                raise PlanError.about(
-                    f"--nemesis={fault}",
-                    f"{name} cannot be aimed at a role or node; these faults can: {', '.join(AIMABLE)}",
-                )
-
-        option = f"--nemesis={','.join(self.nemeses)}"
-        user_references = [fault for fault in self.nemeses if is_own(fault)]
-        if len(self._user_faults()) < len(user_references):
-            raise PlanError.about(
-                option, "two faults have the same name; give each a different attribute `name`"
-            )
-        # No fault may be named twice. `fault_words` has each fault's name with its aim, such as "kill:api".
-        if not self.nemeses or len(self.nemeses) != len(set(self.fault_words)):
-            raise PlanError.about(option, "name one nemesis or several different ones")
-        if "none" in self.nemeses and len(self.nemeses) > 1:
-            raise PlanError.about(
-                option, "'none' cannot be combined with another nemesis; remove 'none' or the others"
-            )
 
     def _adopt_schedule(self, schedule: Path) -> None:
         """Take the nemeses from a schedule, and make the run long enough for it."""
@@ -432,7 +384,7 @@ class Plan:
     def faults(self) -> dict[str, Nemesis]:
         """Return {name: nemesis} for one run."""
         built_in = [Aimed.parse(fault).name for fault in self.nemeses if not is_own(fault)]
-        return {name: self._built_in_fault(name) for name in built_in} | self._user_faults()
+        return {name: self._built_in_fault(name) for name in built_in} | load_user_faults(self.nemeses)
 
     def _built_in_fault(self, name: str) -> Nemesis:
         nemesis = self.subject.nemesis(name)
@@ -442,14 +394,10 @@ class Plan:
             )
         return nemesis
 
-    def _user_faults(self) -> dict[str, Nemesis]:
-        loaded = [_load_user_fault(reference) for reference in self.nemeses if is_own(reference)]
-        return {user_fault.nemesis.name: user_fault.nemesis for user_fault in loaded}
-
     @property
     def fault_words(self) -> list[str]:
         """Return the names of the plan's faults as written in schedules and histories, such as "kill" or "kill:api"."""
-        return [_load_user_fault(fault).name_with_aim if is_own(fault) else fault for fault in self.nemeses]
+        return names_in_history(self.nemeses)
 
     @property
     def turn_words(self) -> list[str]:
@@ -457,12 +405,7 @@ class Plan:
 
         They come from `turns` if the plan has pairs, and otherwise from `fault_words`.
         """
-        history_names = dict(zip(self.nemeses, self.fault_words, strict=True))
-        turns = []
-        for turn in self.turns or self.nemeses:
-            pair = Pair.parse(turn)
-            turns.append(str(pair.renamed(history_names)) if pair else history_names[turn])
-        return turns
+        return turns_in_history(self.turns or self.nemeses, self.nemeses)
 
     @property
     def aimed_faults(self) -> dict[str, Aimed]:
@@ -471,16 +414,13 @@ class Plan:
 
     def nemeses_of(self, steps: Sequence[Step]) -> tuple[str, ...]:
         """Return the value of `nemeses` that this plan would need to run only the given steps."""
-        # A step has the name of a user-defined fault, but `nemeses` needs the reference from which it is loaded.
-        references = {_load_user_fault(fault).nemesis.name: fault for fault in self.nemeses if is_own(fault)}
-        names = dict.fromkeys(step.nemesis if step.nemesis in references else step.word for step in steps)
-        return tuple(references.get(name, name) for name in names) or ("none",)
+        return nemeses_of_steps(steps, self.nemeses)
 
     @property
     def steps(self) -> Schedule:
         """Read the steps from the schedule file. Return () if the plan has no such file. Raises PlanError."""
         try:
-            return () if self.schedule is None else read(Path(self.schedule), self._user_faults())
+            return () if self.schedule is None else read(Path(self.schedule), load_user_faults(self.nemeses))
         except ScheduleError as error:
             raise PlanError.about("--schedule", str(error)) from None
 
@@ -732,33 +672,6 @@ def subject(word: str) -> Planner:
         module, class_name = _IMPLEMENTATIONS.get(word, _USER_SYSTEM)
         cache["subject"] = getattr(import_module(module), class_name)(word)
     return cast(Planner, cache["subject"])
-
-
-class _UserFault(NamedTuple):
-    nemesis: Nemesis
-    name_with_aim: str  # As schedules write it, such as "flush" or "flush:api".
-
-
-def _load_user_fault(reference: str) -> _UserFault:
-    """Load a user-defined fault. Raises PlanError."""
-    try:
-        user_object = instance(load(reference, FAULT))
-        fault: Nemesis
-        if scenario := marked(user_object):
-            fault = Scenarios(scenario.name, [scenario])
-        else:
-            fault = OwnFault(str(getattr(user_object, "name", name_of(reference))), user_object)
-    except (LoadError, TypeError) as error:
-        raise PlanError(str(error)) from None
-
-    if fault.name in NEMESES or not re.fullmatch(r"[\w -]+", fault.name):
-        raise PlanError.about(
-            f"--nemesis={reference}",
-            f"the name {fault.name!r} belongs to a built-in fault or is invalid;"
-            " give the fault another `name` of letters, digits, spaces, - and _",
-        )
-    aim = getattr(user_object, "aim", "")
-    return _UserFault(fault, f"{fault.name}:{aim}" if aim else fault.name)
 
 
 def _argument(field: str, value: Any) -> str:
