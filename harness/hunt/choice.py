@@ -156,5 +156,9 @@ class Chooser:
         # whose runs keep ending without a verdict.
         has_other_faults = mix.nemeses not in (CALM, (Maintenance.name,))
         workloads_get_verdicts = all(tally.inconclusive_runs[workload] < 2 for workload in mix.workloads)
-        is_maintained = has_other_faults and workloads_get_verdicts and has_background(tally, type_of(mix))
+        is_maintained = (
+            has_other_faults
+            and workloads_get_verdicts
+            and has_background(tally, type_of(mix, tally.space.scenarios))
+        )
         return replace(mix, background_maintenance=is_maintained)

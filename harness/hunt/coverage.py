@@ -16,7 +16,6 @@ from itertools import product
 
 from crosswind.harness.hunt.space import ALL_PAIRS, LARGE_CLUSTER, Space
 from crosswind.harness.hunt.stalls import is_about_data
-from crosswind.nemesis import does_of
 from crosswind.nemesis.disk.crash_points.tally import FIRST_START
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports.account import Account, Effect
@@ -83,7 +82,7 @@ def _enter_choices(
         if case in tried_cases:
             continue
         endings = {outcome.ending for outcome in outcomes if case in cases_drawn(outcome)[unit]}
-        reason = space.why_not(case) or _why_untried(unit, case, endings, outcomes)
+        reason = space.why_not(case) or _why_untried(space, unit, case, endings, outcomes)
         # A hunt cannot pass without a case that the user named, unless a known finding has ended that case's runs.
         if space.is_asked(case) and "excluded" not in endings:
             account.leave_out(unit, case, f"asked for, but {reason}", Effect.UNKNOWN)
@@ -92,7 +91,7 @@ def _enter_choices(
             account.leave_out(unit, case, reason, effect)
 
 
-def _why_untried(unit: str, case: str, endings: Set[str], outcomes: Sequence[Outcome]) -> str:
+def _why_untried(space: Space, unit: str, case: str, endings: Set[str], outcomes: Sequence[Outcome]) -> str:
     """Return why no run has tried a case that the hunt may choose. endings: those of the runs that had the case"""
     if endings <= {"cut"}:
         return "cut short" if endings else NOT_DRAWN
@@ -104,7 +103,7 @@ def _why_untried(unit: str, case: str, endings: Set[str], outcomes: Sequence[Out
         return "took effect only in runs that neither passed nor failed"
     if all(_had_no_turn(outcome, case) for outcome in outcomes if case in outcome.attempt.mix.nemeses):
         return "its runs ended before its turn"
-    return _STEP_NOT_REACHED if does_of(case).is_scenario else "no effect in a run that passed or failed"
+    return _STEP_NOT_REACHED if case in space.scenarios else "no effect in a run that passed or failed"
 
 
 def _had_no_turn(outcome: Outcome, fault: str) -> bool:

@@ -21,6 +21,7 @@ import msgspec
 from crosswind._bugs import InternalError
 from crosswind.checkers import OF_RAFT
 from crosswind.checkers.raft.messages.verdicts import mapping_of
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.coverage import unexpected_errors
 from crosswind.checkers.runs.leftovers import possible_leftovers
 from crosswind.checkers.runs.maintained import background_actions
@@ -41,7 +42,6 @@ from crosswind.harness.log import sent_to_parent
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.run import UnsavedViolationError, again, only_time_undecided
-from crosswind.nemesis import does_of
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports import words
 from crosswind.reports.hunt.failures import failures_in
@@ -215,7 +215,7 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
 
     failures = [folded(failure, attempt) for failure in failures_in(run, measured, findings)]
     if failures:
-        forget_hidden_scenarios(outcome, failures)
+        forget_hidden_scenarios(outcome, failures, metadata)
         suspects = [
             failure
             for failure in failures
@@ -257,11 +257,15 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
     return outcome
 
 
+def _fault_names(outcome: Outcome, metadata: RunFacts) -> list[tuple[str, str]]:
+    """Return (the hunt's name, the history's name) for each fault of a run. They differ for a user-defined fault."""
+    return list(zip(outcome.attempt.mix.nemeses, metadata.get("nemeses", ()), strict=False))
+
+
 def _record_coverage(outcome: Outcome, run: Run) -> None:
     """Store in the outcome what a run that reached its load has tested: faults, pairs, crash points and so on."""
     metadata = run.history.facts
-    # The hunt and the history may name a fault differently. Each item is (the hunt's name, the history's name).
-    names = list(zip(outcome.attempt.mix.nemeses, metadata.get("nemeses", ()), strict=False))
+    names = _fault_names(outcome, metadata)
     proven_faults = [fault.word for fault in run.history.faults() if fault.took_effect]
     unproven_faults = metadata.get("back_to_back", {}).get("unproven", ())
     outcome.faults = len(proven_faults)
@@ -288,16 +292,19 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
     outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
 
 
-def forget_hidden_scenarios(outcome: Outcome, failures: Sequence[Failure]) -> None:
+def forget_hidden_scenarios(outcome: Outcome, failures: Sequence[Failure], metadata: RunFacts) -> None:
     """Take the scenarios that came after a run's first failure for untried, so that they get a healthy cluster.
 
     After one violation of Raft's rules, the logs may be broken, and a second bug cannot be told from its consequences.
     """
     earlier_steps = min((failure.schedule for failure in failures), key=len)
     earlier_faults = {step["nemesis"] for step in earlier_steps}
+    history_names = dict(_fault_names(outcome, metadata))
+    scenarios = {name for name, does in metadata.get("declared", {}).items() if does.get("is_scenario")}
 
     def was_judged(fault: str) -> bool:
-        return fault in earlier_faults or not does_of(fault).is_scenario
+        name = history_names[fault]
+        return name in earlier_faults or name not in scenarios
 
     outcome.effective = tuple(filter(was_judged, outcome.effective))
     outcome.unproven = tuple(filter(was_judged, outcome.unproven))

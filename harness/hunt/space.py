@@ -12,7 +12,8 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from crosswind.clusters.user.backends.running import RunningCluster
-from crosswind.harness.adapters.system import UserSystem, backend_of, supported
+from crosswind.harness.adapters.backends import backend_of, supported
+from crosswind.harness.adapters.system import UserSystem
 from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning import machines
@@ -21,7 +22,7 @@ from crosswind.harness.planning.plan import Plan, subject
 from crosswind.harness.planning.shapes import applies
 from crosswind.nemesis import NEMESES, does_of, having
 from crosswind.nemesis.disk.power_off import PowerOff
-from crosswind.nemesis.does import declared
+from crosswind.nemesis.does import Does, declared
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.network.partition import Partition
 from crosswind.nemesis.network.splits import MIN_NODES
@@ -183,6 +184,16 @@ class Space:
         planned_nemeses = {Aimed.parse(fault).name for fault in planned_faults if not is_own(fault)}
         unplanned_faults = [fault for fault in other_faults if fault not in planned_nemeses]
         return [fault for fault in dict.fromkeys(planned_faults + unplanned_faults) if fault != NO_FAULT]
+
+    @cached_property
+    def scenarios(self) -> dict[str, Does]:
+        """Return {fault: its declaration} for the hunt's Raft scenarios, both built-in and user-defined."""
+        return {
+            fault: declared(nemesis)
+            for (fault, _), plan in self.alone.items()
+            for nemesis in plan.faults().values()
+            if declared(nemesis).is_scenario
+        }
 
     @cached_property
     def pairs(self) -> dict[int, list[Pair]]:

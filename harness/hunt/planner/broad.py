@@ -87,7 +87,11 @@ def five_node_restarts_mix(
     if not restarts or tally.runs_by_type["broad", LARGE_CLUSTER]:
         return None
     mix = _broad_mix_on(tally, rng, restarts, LARGE_CLUSTER, max_s, MOST_KINDS)
-    return replace(mix, seed=rng.randrange(1, 1_000_000)) if type_of(mix) == "broad" else None
+    return (
+        replace(mix, seed=rng.randrange(1, 1_000_000))
+        if type_of(mix, tally.space.scenarios) == "broad"
+        else None
+    )
 
 
 def shut_out_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
@@ -98,7 +102,7 @@ def shut_out_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max
         return None
     _, nodes = mixable[0]
     mix = _broad_mix_on(tally, rng, mixable, nodes, max_s, MOST_KINDS, preferred=workloads)
-    if type_of(mix) != "broad" or set(workloads).isdisjoint(mix.workloads):
+    if type_of(mix, tally.space.scenarios) != "broad" or set(workloads).isdisjoint(mix.workloads):
         return None
     return replace(mix, seed=rng.randrange(1, 1_000_000))
 

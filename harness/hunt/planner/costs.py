@@ -69,7 +69,7 @@ class Costs:
         is_long_opening = self.is_slow and mix.nemeses == (Partition.name,)
         has_typical_turns = mix.back_to_back and (len(mix.nemeses) > 1 or is_long_opening)
         # A scenario has several elections, and takes its time even if it does not count as a fault.
-        if any(does_of(fault).is_scenario for fault in mix.nemeses):
+        if any(fault in self._space.scenarios for fault in mix.nemeses):
             return
         if has_typical_turns and outcome.faults and (outcome.times or outcome.ending == "yes"):
             faults = outcome.effective or mix.nemeses

@@ -170,7 +170,9 @@ def _deep_runs_are_behind(now: Situation) -> bool:
     """Tell whether deep runs have had less than their share, and are less than a third of the active runs."""
     run_counts = _run_counts(now.tally)
     fair_deep_runs = sum(run_counts.values()) * SHARES["deep"] / sum(SHARES.values())
-    running = Counter(type_of(mix) for mix in now.tally.running_mixes if mix.nemeses != CALM)
+    running = Counter(
+        type_of(mix, now.tally.space.scenarios) for mix in now.tally.running_mixes if mix.nemeses != CALM
+    )
     return run_counts["deep"] < fair_deep_runs and 3 * running["deep"] < running.total()
 
 

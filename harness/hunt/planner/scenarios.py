@@ -8,7 +8,6 @@ from random import Random
 from crosswind.harness.hunt.planner.costs import SHORTEST_S, floor_to_tenths
 from crosswind.harness.hunt.planner.tally import Candidate, Tally
 from crosswind.harness.hunt.planner.workloads import choose_workloads
-from crosswind.nemesis import does_of
 from crosswind.reports.hunt.journal import Mix
 
 # A run is judged only at its end, and its first violation hides later ones. But each run also costs a start.
@@ -27,10 +26,11 @@ _LOAD = (60.0, 6)
 
 def scenarios_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
     """Return a run of scenarios that have not had a turn, or None if there is no such scenario."""
+    scenarios = tally.space.scenarios
     due = [
         (fault, nodes)
         for fault, nodes in candidates
-        if does_of(fault).is_scenario and tally.is_due(fault) and fault not in tally.unproven
+        if fault in scenarios and tally.is_due(fault) and fault not in tally.unproven
     ]
     if not due or max_s < SHORTEST_S:
         return None
@@ -44,13 +44,14 @@ def scenarios_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], ma
     without_disks = [candidate for candidate in due if candidate not in with_disks]
     if without_disks and any(tally.uses[fault] for fault, _ in with_disks):
         with_disks = []
-    has_failed = any(does_of(fault).is_scenario for name, _, _ in tally.failures for fault in name.faults)
+    failed_faults = {fault for name, _, _ in tally.failures for fault in name.faults}
+    has_failed = any(tally.name_in_findings[fault] in failed_faults for fault in scenarios)
     count = SCENARIOS_PER_RUN_AFTER_FAILURE if has_failed else SCENARIOS_PER_RUN
     chosen = [*without_disks, *with_disks][:count]
     faults = tuple(fault for fault, _ in chosen)
     _, nodes = chosen[0]
 
-    restarts_s = sum(_RESTARTS_S for fault in faults if does_of(fault).restarts)
+    restarts_s = sum(_RESTARTS_S for fault in faults if scenarios[fault].restarts)
     wanted_s = len(faults) * _SCENARIO_S * tally.space.system.pace + restarts_s
     rate, clients = _LOAD
     return Mix(

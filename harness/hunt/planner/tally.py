@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from crosswind.harness.hunt.pair_choice import PairChooser
 from crosswind.harness.hunt.planner.costs import (
@@ -88,7 +88,7 @@ class Tally:
         self.running_mixes.append(mix)
         self._add_runs(mix, 1)
         self.pair_chooser.count(mix)
-        if type_of(mix) == "broad":
+        if type_of(mix, self.space.scenarios) == "broad":
             self._workloads_of_broad_runs.update(mix.workloads)
 
     def replace(self, planned: Mix, actual: Mix) -> None:
@@ -98,8 +98,8 @@ class Tally:
         self.count(actual)
 
     def _add_runs(self, mix: Mix, runs: int) -> None:
-        self.runs_by_type[type_of(mix), mix.nodes] += runs
-        if type_of(mix) == "deep":
+        self.runs_by_type[type_of(mix, self.space.scenarios), mix.nodes] += runs
+        if type_of(mix, self.space.scenarios) == "deep":
             self.deep_runs[mix.nemeses[0], mix.nodes] += runs
         for name in (*mix.workloads, *single_faults(mix), *mix.shapes):
             self.uses[name] += runs
@@ -199,7 +199,7 @@ class Tally:
     def _learn_from_drawn(self, outcome: Outcome) -> None:
         """Learn from a run that the planner has chosen, as opposed to one that repeats or shrinks a failure."""
         mix = outcome.attempt.mix
-        run_type = type_of(mix)
+        run_type = type_of(mix, self.space.scenarios)
         self.pair_chooser.learn(outcome)
         if run_type == "broad":
             self.has_calibrated = True
@@ -344,13 +344,14 @@ def suspects_maintenance(name: Name) -> bool:
     return Maintenance.name in name.faults and len(name.faults) <= 2
 
 
-def type_of(mix: Mix) -> str:
+def type_of(mix: Mix, scenarios: Collection[str] = ()) -> str:
+    """Return the type of a run. scenarios: the hunt's faults that are Raft scenarios"""
     if mix.turns:
         return "pairs"
     if not mix.back_to_back or len(mix.nemeses) == 1:
         return "deep"
     # A run of scenarios is no substitute for a broad run, which tries the other faults.
-    return "scenarios" if all(does_of(fault).is_scenario for fault in mix.nemeses) else "broad"
+    return "scenarios" if all(fault in scenarios for fault in mix.nemeses) else "broad"
 
 
 def single_faults(mix: Mix) -> tuple[str, ...]:
