@@ -8,15 +8,11 @@ A hunt ends at its first failing run. Other flags go to `crosswind hunt`. The ru
 
 from __future__ import annotations
 
-import argparse
-import os
-import shutil
 import sys
 from pathlib import Path
 
 from benchmarks.black_box.store import MUTANT
-from benchmarks.raft_store.__main__ import CORRECT, first_failure
-from benchmarks.recall import SEEDS
+from benchmarks.planted_bugs import CORRECT, hunt_each_bug
 from crosswind.system.orchestrator.mutants import MUTANTS
 
 HERE = Path(__file__).resolve().parent
@@ -44,28 +40,13 @@ WITH_BIT_ROT = {"no-checksum", "empty-start", CORRECT}
 
 
 def main() -> int:
-    names = [*SAFETY_BUGS, CORRECT]
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("bugs", nargs="*", metavar="BUG", help=f"default: {' '.join(names)}")
-    parser.add_argument("--seed", type=int, default=SEEDS[0])
-    options, hunt_flags = parser.parse_known_args()
-    if not set(options.bugs) <= set(names):
-        parser.error(f"expected bugs among: {' '.join(names)}")
-
-    print("| bug | found | after | faults | load |\n|---|---|---|---|---|")
-    all_as_expected = True
-    for bug in options.bugs or names:
-        folder = HERE.parents[1] / "build" / "black-box" / f"{bug}-s{options.seed}"
-        shutil.rmtree(folder, ignore_errors=True)
-        folder.mkdir(parents=True)
-        env = {**os.environ, MUTANT: "" if bug == CORRECT else bug}
-        flags = [*FLAGS, f"--seed={options.seed}", *hunt_flags]
-        if bug in WITH_BIT_ROT:
-            flags.append("--include=bit-rot")
-        as_expected, row = first_failure(flags, env, folder, has_bug=bug != CORRECT)
-        all_as_expected &= as_expected
-        print("|", " | ".join(map(str, [bug, *row])), "|", flush=True)
-    return 0 if all_as_expected else 1
+    return hunt_each_bug(
+        "black-box",
+        __doc__,
+        SAFETY_BUGS,
+        flags_for=lambda bug: [*FLAGS, "--include=bit-rot"] if bug in WITH_BIT_ROT else list(FLAGS),
+        env_for=lambda bug: {MUTANT: "" if bug == CORRECT else bug},
+    )
 
 
 if __name__ == "__main__":

@@ -10,7 +10,6 @@ A hunt ends at its first failing run. bugs.go cites the report behind each bug. 
 from __future__ import annotations
 
 import argparse
-import contextlib
 import os
 import shutil
 import subprocess
@@ -18,18 +17,17 @@ import sys
 import time
 from pathlib import Path
 
+from benchmarks.planted_bugs import CORRECT, first_failure, print_row
 from benchmarks.raft_store.store import BUG, PROGRAM
-from benchmarks.recall import SEEDS, hunt_until
+from benchmarks.recall import SEEDS
 from benchmarks.recall_bugs import InstallError
 from crosswind.checkers.cli import duration_s
 from crosswind.checkers.verdict import Validity
-from crosswind.reports.hunt.journal import HUNTS, Outcome, read
 from crosswind.reports.stored.record import LATEST, RecordError, load
 from crosswind.reports.words import OUTCOME
 
 HERE = Path(__file__).parent
 SYSTEM = f"--system={HERE / 'store.py'}"
-CORRECT = "correct"
 # {bug: the flags of a run that is aimed at it}
 DIRECTED = {
     "restore-merges": "--workload=register --nemesis=partition",
@@ -70,40 +68,6 @@ def hunt(bug: str, seed: int, limit_s: float) -> tuple[bool, list[object]]:
     return as_expected, [bug, seed, *row]
 
 
-def first_failure(
-    flags: list[str], env: dict[str, str], folder: Path, *, has_bug: bool
-) -> tuple[bool, list[object]]:
-    """Hunt until a run fails. Return whether the hunt ended as it should, and its cells for the table.
-
-    It should find a failure if `has_bug` is set, and pass otherwise. The cells are the finding, the time until then,
-    the number of faults, and the machine's mean load.
-    """
-
-    def outcomes() -> list[Outcome]:
-        with contextlib.suppress(RecordError):
-            _, recorded_outcomes = read(folder / HUNTS / LATEST)
-            return recorded_outcomes
-        # The hunt has not written its journal yet.
-        return []
-
-    def first_failed() -> Outcome | None:
-        # A run's ending is its verdict, and "no" means that a checker has found a violation.
-        return next((outcome for outcome in outcomes() if outcome.ending == "no"), None)
-
-    exit_code, mean_load = hunt_until(flags, env, folder, lambda: first_failed() is not None)
-    failed_run = first_failed()
-    runs = outcomes()
-    if failed_run and failed_run.failure:
-        runs = runs[: runs.index(failed_run) + 1]
-        result = f"`{failed_run.failure.name}`"
-    else:
-        result = "nothing" if exit_code == 0 else f"nothing, exit code {exit_code}"
-    seconds = max((run.at_s for run in runs), default=0)
-    row = [result, f"{seconds:.0f} s", sum(run.faults for run in runs), f"{mean_load:.1f}"]
-    as_expected = failed_run is not None if has_bug else exit_code == 0
-    return as_expected, row
-
-
 def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
     """Make the run that is aimed at a bug, once with the bug and once on the correct store.
 
@@ -126,10 +90,6 @@ def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
             raise InstallError(f"no run was made; see {folder / 'output.log'}") from None
         cells.append(f"{OUTCOME[verdicts[-1]]} in {time.monotonic() - began_s:.0f} s")
     return verdicts == [Validity.NO, Validity.YES], [bug, seed, f"`{DIRECTED[bug]}`", *cells]
-
-
-def _print(row: list[object]) -> None:
-    print("|", " | ".join(map(str, row)), "|", flush=True)
 
 
 def main() -> int:
@@ -155,14 +115,14 @@ def main() -> int:
         columns = (
             ("run", "with it", "without it") if options.directed else ("found", "after", "faults", "load")
         )
-        _print(["bug", "seed", *columns])
-        _print(["---"] * (2 + len(columns)))
+        print_row(["bug", "seed", *columns])
+        print_row(["---"] * (2 + len(columns)))
         for bug in options.bugs or valid_names:
             default_seeds = SEEDS if bug == CORRECT else SEEDS[:1]
             for seed in options.seed or default_seeds:
                 as_expected, row = directed(bug, seed) if options.directed else hunt(bug, seed, options.time)
                 all_as_expected &= as_expected
-                _print(row)
+                print_row(row)
     except InstallError as error:
         print(error, file=sys.stderr)
         return 64
