@@ -95,8 +95,13 @@ class Noise:
                 }
 
     def add_flushed(self, patterns: Iterable[Pattern]) -> None:
+        """Add the writes of a buffer. Other requests fill it with other rows, so all new rows of its tables are added.
+
+        Only the given patterns count as `flushed`. So a request that itself writes to such a table is still judged.
+        """
         self.flushed.update(patterns)
         self.add(self.flushed)
+        self.add(Pattern(pattern.table, "insert") for pattern in self.flushed if pattern.kind == "insert")
 
     def hides(self, difference: Difference) -> bool:
         got, wanted = (

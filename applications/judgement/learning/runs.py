@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from crosswind.applications.judgement.actions import Action, Case
 from crosswind.applications.judgement.comparing.messages import calls_of, client_calls
-from crosswind.applications.judgement.experiments import Idle, Observation, Run, Send, Wait, Watch
+from crosswind.applications.judgement.experiments import IDLE_S, Idle, Observation, Run, Send, Wait, Watch
 from crosswind.applications.judgement.learning.recovery import end_timers
 from crosswind.applications.judgement.model.habits import Habits
 from crosswind.applications.judgement.model.lessons import LateWork, Steps
@@ -36,11 +36,22 @@ def run(
         wait = _wait_for_work(habits, case, action, is_known, count, until_s if is_last else 0.0)
         seen = yield wait
         # A timer may be why the state never came to rest. Once that timer is known, its changes do not count.
-        if is_restless(wait, seen) and (yield from watch_idle(habits, case)):
+        if _may_have_quick_timer(habits, wait, seen) and (yield from watch_idle(habits, case)):
             return (yield from run(habits, case, actions, is_known))
         result = _extended(result, sent, seen)
     assert result
     return result
+
+
+def _may_have_quick_timer(habits: Habits, wait: Wait, seen: Observation) -> bool:
+    """Tell whether a wait never came to rest, for a reason that a watch of the idle application may show."""
+    # A single slow change uses up a wait too. `buffers.py` examines it, and then has the runs made anew.
+    is_slow = habits.pace.gap_s([wait.after], only_unannounced=True) > IDLE_S
+    will_be_examined = bool(habits.pace.unexamined(wait.after)) and not habits.rules.quiet_s
+    has_changed_once = all(
+        moment.at_s > seen.changed_s - FIRST_QUIET_S for moment in seen.timeline if moment.is_change
+    )
+    return is_restless(wait, seen) and not (is_slow and has_changed_once and will_be_examined)
 
 
 def _extended(first: Run | None, sent: Observation, seen: Observation) -> Run:
@@ -86,7 +97,7 @@ def _wait_for_work(
         return max(WORKER_QUIET_S if may_go_on else FIRST_QUIET_S, waits.quiet_s)
 
     wait = habits.wait(case, stay_s, max(1.0, until_s - habits.now_s))
-    awaits_polls = not quiet_s and (is_first or action.name in habits.pace.queuing)
+    awaits_polls = not quiet_s and (is_first or habits.pace.queues_jobs(action.name))
     return replace(wait, after=action.name, awaits_polls=awaits_polls)
 
 

@@ -36,7 +36,6 @@ class Pace:
     """The late changes of runs without faults. One that turns out to be a timer's no longer counts.
 
     late_labels: for each action that has run, the labels of the writes that its reply did not wait for
-    queuing:     the actions whose work went on after a poll
     polled:      for each action, the polls that have seen its work
     awaited:     the actions whose late work was watched for longer than usual
     job_rows:    how the rows of finished jobs look
@@ -44,7 +43,6 @@ class Pace:
 
     def __init__(self, noise: Noise, workers: Collection[str]) -> None:
         self.late_labels: dict[str, set[str]] = {}
-        self.queuing: set[str] = set()
         self.polled: dict[str, set[str]] = {}
         self.awaited: set[Action] = set()
         self.job_rows = JobRows()
@@ -53,12 +51,15 @@ class Pace:
         # By action, and by kind and whether it came unannounced: the longest pause before a change.
         self._pauses: dict[str, dict[tuple[Kind, bool], tuple[float, Difference]]] = defaultdict(dict)
         self._examined: set[Kind] = set()
+        # By action: the late changes of a run whose work went on after a poll.
+        self._polled_work: dict[str, list[Difference]] = {}
 
     def fit(self, entry: Observation | Lesson) -> None:
         match entry:
             case Observation(experiment=Wait() as wait) if wait.after:
                 self._fit_pauses(wait, entry)
                 self._fit_messages(wait.after, entry)
+                self._fit_polls(wait, entry)
                 earlier_views = [before for before, _, _ in changes_in(wait, entry)]
                 self.job_rows.fit([*earlier_views, wait.work(entry.state)])
             case CameOnce(action, kinds):
@@ -86,10 +87,19 @@ class Pace:
         jobs = [message for message in seen.messages if message.source in self._workers]
         writes = [*late_writes(seen.messages), *filter(may_have_written, jobs)]
         self.late_labels.setdefault(action, set()).update(write.label for write in writes)
-        if seen.polling:
-            self.polled.setdefault(action, set()).update(seen.polling.polls)
-            if seen.polling.found_work:
-                self.queuing.add(action)
+
+    def _fit_polls(self, wait: Wait, seen: Observation) -> None:
+        if not seen.polling:
+            return
+        self.polled.setdefault(wait.after, set()).update(seen.polling.polls)
+        if seen.polling.found_work:
+            self._polled_work[wait.after] = [
+                change for before, after, _ in changes_in(wait, seen) for change in differences(after, before)
+            ]
+
+    def queues_jobs(self, action: str) -> bool:
+        """Tell whether the work of an action goes on after a poll. A flush that came after a poll is no such work."""
+        return not all(map(self._noise.hides, self._polled_work.get(action, ())))
 
     def unexamined(self, action: str) -> list[Difference]:
         """Return a change for each kind of an action's unannounced work that no probe has examined."""
