@@ -153,7 +153,7 @@ def search_cases(
 
     is_recorded = callable(cases)
     new_app = partial(start, system, seed=options.seed, network=network, decrypt=decrypted)
-    application = Application(new_app, settings, keeps_cluster=is_recorded)
+    application = Application(new_app, settings, keeps_cluster=is_recorded, team=team)
     result = Judgement(
         ", ".join(Description.of(local).parts) or "its services",
         hide(title),

@@ -8,6 +8,7 @@ The search that the user has started is the *leader*. Each other copy has a proc
    so it needs a recording of its own. The user's command runs only once, so the follower sends the requests of the
    leader's recording instead, and checks that they do the same work (`transcript.py`).
 4. Each then runs an ordinary search. A case belongs to the search that reaches it first (`claims.py`), with all its
-   controls, trials and repetitions. So no run is ever compared with a run on another copy.
+   controls, trials and repetitions. So no run is ever compared with a run on another copy. The searches
+   share only what timers and buffers write (`lessons.py`).
 5. The leader adds the results of the followers to its own (`merging.py`).
 """

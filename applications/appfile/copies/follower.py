@@ -5,15 +5,19 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import threading
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
 
 from crosswind.applications.appfile.copies.claims import Claims
+from crosswind.applications.appfile.copies.lessons import Inbox
 from crosswind.applications.appfile.copies.transcript import Transcript
 from crosswind.applications.explore.search.progress import Progress
 from crosswind.applications.judgement.actions import Case
+from crosswind.applications.judgement.model.lessons import Excluded
 from crosswind.applications.judgement.search.team import Team
 from crosswind.applications.results.judgement import Judgement
 from crosswind.applications.sandbox.confinement.connections import local_servers
@@ -59,6 +63,18 @@ class TrialEnded:
 
 
 @dataclass(frozen=True, slots=True)
+class Announcement:
+    """The message with a line for the leader's terminal."""
+
+    line: str
+
+
+@dataclass(frozen=True, slots=True)
+class LessonsWanted:
+    """The message that a follower now reads the other searches' lessons. Earlier, they could fill its pipe."""
+
+
+@dataclass(frozen=True, slots=True)
 class Ended:
     """The last message of a follower. problem: the error that has ended its search"""
 
@@ -75,6 +91,7 @@ class Follower(Team):
         self.hidden_servers = hidden_servers
         self.place = f" on copy {assignment.number + 1}"
         self._pipe = pipe
+        self._inbox = Inbox()
         self._assignment = assignment
         self.original = assignment.original
         self.began_s = assignment.began_s
@@ -96,7 +113,13 @@ class Follower(Team):
         ]
 
     def begin(self, cases: Sequence[Case], progress: Progress) -> None:
-        pass
+        threading.Thread(target=self._read_lessons, name="lessons", daemon=True).start()
+        self._pipe.send(LessonsWanted())
+
+    def _read_lessons(self) -> None:
+        with suppress(EOFError, OSError):  # This process ends with the leader.
+            while True:
+                self._inbox.put(self._pipe.recv())
 
     def claim(self, case: Case) -> bool:
         return self._assignment.claims.claim(case.title, self._assignment.number)
@@ -109,6 +132,15 @@ class Follower(Team):
 
     def note_trial(self, result: Judgement, news: str | None) -> None:
         self._pipe.send(TrialEnded(news, result if news else None))
+
+    def announce(self, line: str) -> None:
+        self._pipe.send(Announcement(line))
+
+    def share(self, lesson: Excluded) -> None:
+        self._pipe.send(lesson)
+
+    def take_lessons(self) -> list[Excluded]:
+        return self._inbox.take_all()
 
     def finish(self, result: Judgement) -> None:
         self.result = result

@@ -19,13 +19,25 @@ import psutil
 
 from crosswind.applications.appfile.copies.claims import LEADER, Claims
 from crosswind.applications.appfile.copies.demand import Situation, further_copies
-from crosswind.applications.appfile.copies.follower import Assignment, Ended, Follower, Original, follow
+from crosswind.applications.appfile.copies.follower import (
+    Announcement,
+    Assignment,
+    Ended,
+    Follower,
+    LessonsWanted,
+    Original,
+    TrialEnded,
+    follow,
+)
+from crosswind.applications.appfile.copies.lessons import Inbox, SharedLessons
 from crosswind.applications.appfile.copies.merging import merge, note_failure
 from crosswind.applications.explore.search.jobs import END_S, fork
 from crosswind.applications.explore.search.progress import Progress
 from crosswind.applications.explore.search.stopping import AT_CTRL_C, note_stop
 from crosswind.applications.judgement.actions import Case
+from crosswind.applications.judgement.model.lessons import Excluded
 from crosswind.applications.judgement.search.team import Team
+from crosswind.applications.report.judgement_text import case_line
 from crosswind.applications.results.judgement import Judgement
 from crosswind.checkers.words import count
 from crosswind.clusters.machine import scratch
@@ -51,6 +63,10 @@ class _Process:
     result: Judgement | None = None
     problem: str | None = "it did not end in time"
     is_interrupted: bool = False
+
+    def send(self, message: Assignment | Excluded) -> None:
+        with contextlib.suppress(OSError):  # `_read` finds that it has died.
+            self.pipe.send(message)
 
     def interrupt(self) -> None:
         """Ask the process to end. A second signal would cut its cleanup short."""
@@ -89,6 +105,9 @@ class Leader(Team):
         self._woken: list[_Process] = []
         self._folder = scratch.temporary()
         self._claims = Claims(Path(self._folder.name), ())
+        self._lessons = SharedLessons()
+        self._inbox = Inbox()
+        self._lessons.subscribe(LEADER, self._inbox.put)
         self._cases: Sequence[Case] = ()
         self._original: Original | None = None
         self._progress: Progress | None = None
@@ -125,6 +144,15 @@ class Leader(Team):
     def note_trial(self, result: Judgement, news: str | None) -> None:
         pass
 
+    def announce(self, line: str) -> None:
+        pass
+
+    def share(self, lesson: Excluded) -> None:
+        self._lessons.add(LEADER, lesson)
+
+    def take_lessons(self) -> list[Excluded]:
+        return self._inbox.take_all()
+
     def _lead(self, original: Original, progress: Progress) -> None:
         """Wake followers whenever they are needed. A search that is busy at first may later spend its time waiting."""
         if not self._is_automatic:
@@ -159,10 +187,10 @@ class Leader(Team):
                 assignment = Assignment(
                     process.number, original, cases, self._claims, progress.limits.began_s
                 )
-                with contextlib.suppress(OSError):  # `_read` finds that it has died.
-                    process.pipe.send(assignment)
+                process.send(assignment)
         _announce(progress, f"starting {_copies(len(processes))} of the application, to share the cases")
-        threading.Thread(target=_listen, args=(processes, progress), name="listener", daemon=True).start()
+        arguments = (processes, progress, self._lessons)
+        threading.Thread(target=_listen, args=arguments, name="listener", daemon=True).start()
 
     def _situation(
         self, progress: Progress, began_s: float, readings: Sequence[Reading], copy_bytes: float
@@ -211,7 +239,10 @@ class Leader(Team):
         finally:
             with contextlib.suppress(KeyboardInterrupt):  # A second Ctrl-C only ends the wait.
                 _end(working)
+            own_case_count = len(result.cases)
             self._add_results(working, result)
+        for case_result in result.cases[own_case_count:]:
+            self._progress.add_to_log(case_line(case_result))
 
     def _add_results(self, working: Sequence[_Process], result: Judgement) -> None:
         case_count = 0
@@ -240,28 +271,36 @@ class Leader(Team):
             scratch.clear()  # A follower that had to be killed has left its directories behind.
 
 
-def _listen(processes: Sequence[_Process], progress: Progress) -> None:
+def _listen(processes: Sequence[_Process], progress: Progress, lessons: SharedLessons) -> None:
     """Read the messages of some followers until all have ended."""
     while running := [process for process in processes if not process.has_ended.is_set()]:
         ready_pipes = wait([process.pipe for process in running])
         for process in running:
             if process.pipe in ready_pipes:
-                _read(process, progress)
+                _read(process, progress, lessons)
 
 
-def _read(process: _Process, progress: Progress) -> None:
+def _read(process: _Process, progress: Progress, lessons: SharedLessons) -> None:
     try:
         message = process.pipe.recv()
     except (EOFError, OSError):
         message = Ended(None, "its process has died")
-    process.result = message.result or process.result
-    if isinstance(message, Ended):
-        process.problem = message.problem
-        process.has_ended.set()
-        return
-    progress.trials_elsewhere += 1
-    if message.news:
-        _announce(progress, message.news)
+    match message:
+        case Ended(result, problem):
+            process.result = result or process.result
+            process.problem = problem
+            process.has_ended.set()
+        case TrialEnded(news, result):
+            process.result = result or process.result
+            progress.trials_elsewhere += 1
+            if news:
+                _announce(progress, news)
+        case Announcement(line):
+            _announce(progress, line)
+        case Excluded():
+            lessons.add(process.number, message)
+        case LessonsWanted():
+            lessons.subscribe(process.number, process.send)
 
 
 def _announce(progress: Progress, line: str) -> None:

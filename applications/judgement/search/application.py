@@ -14,7 +14,9 @@ from crosswind.applications.judgement.executor.executor import Executor
 from crosswind.applications.judgement.experiments import Experiment, Locate, Observation, Reset, Verify
 from crosswind.applications.judgement.learning.preparing import prepare, start_cluster
 from crosswind.applications.judgement.model.expected import Expected
-from crosswind.applications.judgement.model.lessons import Steps
+from crosswind.applications.judgement.model.lessons import Cause, Excluded, Steps
+from crosswind.applications.judgement.model.model import Entry
+from crosswind.applications.judgement.search.team import Alone, Team
 from crosswind.applications.judgement.session import Session
 from crosswind.applications.judgement.settings import Settings
 from crosswind.applications.stores import Stores
@@ -28,15 +30,23 @@ class Application:
     """Starts the cluster when it is needed, and runs pure functions on it.
 
     keeps_cluster: whether the cases have ids and snapshots of the first cluster, so that no other can run them
+    team:          the searches on other copies, with which it exchanges what is known of timers and buffers
     """
 
     def __init__(
-        self, new_app: Callable[[], App], settings: Settings, *, keeps_cluster: bool = False
+        self,
+        new_app: Callable[[], App],
+        settings: Settings,
+        *,
+        keeps_cluster: bool = False,
+        team: Team | None = None,
     ) -> None:
         self.settings = settings
         self.cluster = Cluster(partial(without_delay, new_app), settings.late_s)
         self._executor = Executor(self.cluster, settings, keeps_cluster=keeps_cluster)
-        self.session = Session(self, settings)
+        self._team = team or Alone()
+        self._exchanged: set[Excluded] = set()
+        self.session = Session(self, settings, self._share)
         self.model = self.session.model
         # The symptoms that a fresh cluster has not cured either.
         self._hopeless: set[str] = set()
@@ -62,8 +72,8 @@ class Application:
 
     def perform(self, experiment: Experiment) -> Observation:
         """Perform an experiment for the session. A case finds its start by further experiments of that session."""
-        if self._check_limits and isinstance(experiment, Reset):
-            self._check_limits()
+        if isinstance(experiment, Reset):
+            self._before_run()
         if not isinstance(experiment, Locate):
             return self._executor.perform(experiment)
         case = experiment.case
@@ -72,6 +82,22 @@ class Application:
         located = case.locate(bench)
         now_s = self.model.habits.now_s
         return Observation(experiment, now_s, now_s, located=located, probes=bench.runs_from(located.start))
+
+    def _before_run(self) -> None:
+        if self._check_limits:
+            self._check_limits()
+        for lesson in self._team.take_lessons():
+            self._exchanged.add(lesson)
+            self.session.append(lesson)
+
+    def _share(self, entry: Entry) -> None:
+        """Pass a new timer or buffer on to the other copies, since its probes take several of its periods."""
+        if not isinstance(entry, Excluded) or entry.cause is Cause.CHANCE or entry in self._exchanged:
+            return
+        # On another copy, the same key may belong to another row.
+        if not any(pattern.key for pattern in entry.patterns):
+            self._exchanged.add(entry)
+            self._team.share(entry)
 
     def run(self, steps: Steps[T]) -> T:
         return self.session.run(steps)

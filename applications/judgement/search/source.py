@@ -41,6 +41,7 @@ from crosswind.applications.results.result import (
     FAULTS,
     ORDERS,
     PAIRS,
+    TRIAL_VARIABLE,
     Exploration,
     Outcome,
     Point,
@@ -76,6 +77,10 @@ class Shared:
     watch: Watch
     is_thinned: bool
     team: Team = field(default_factory=Alone)
+
+    def announce(self, line: str) -> None:
+        self.progress.announce(line)
+        self.team.announce(line)
 
     def note_side_effects(self, subject: str) -> None:
         effects = self.watch()
@@ -355,7 +360,7 @@ class CaseSource:
 
     def postpone_watch(self, confirmed: Attempt) -> None:
         assert confirmed.trial.finding
-        self._shared.progress.announce(provisional_line(confirmed.trial.finding))
+        self._shared.announce(provisional_line(confirmed.trial.finding))
         self._is_postponed = True
         # The timer that makes the repair must not fire in a run of another case.
         self._application.run(afresh(self.runner.expected))
@@ -372,7 +377,7 @@ class CaseSource:
             made = self.runner.confirm(plan, repaired, self._result)
             self._note_repeated(made)
         if self._is_postponed and made.trial.outcome is Outcome.OK:
-            self._shared.progress.announce(f"REPAIRED by the application: {self.case.title}: {plan.name}")
+            self._shared.announce(f"REPAIRED by the application: {self.case.title}: {plan.name}")
         self._is_postponed = False
         return made
 
@@ -545,6 +550,8 @@ class CaseSource:
             unit = ORDERS
             has_tested = bool(result.overlapped)
             why_vacuous = f"the two runs of {entry.name} never overlapped"
+            if whole.is_replay:
+                why_vacuous += f"; if a fix has changed their steps, search again without {TRIAL_VARIABLE}"
         else:
             unit = PAIRS if result.account.count(PAIRS).tried else FAULTS
             has_tested = bool(result.account.count(unit).tried)

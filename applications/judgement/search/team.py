@@ -7,6 +7,7 @@ from typing import Protocol
 
 from crosswind.applications.explore.search.progress import Progress
 from crosswind.applications.judgement.actions import Case
+from crosswind.applications.judgement.model.lessons import Excluded
 from crosswind.applications.results.judgement import Judgement
 
 
@@ -37,6 +38,15 @@ class Team(Protocol):
     def note_trial(self, result: Judgement, news: str | None) -> None:
         """Count a finished trial. news: the line that announces its finding, if that is new"""
 
+    def announce(self, line: str) -> None:
+        """Have the leader print a line, if this search has no terminal."""
+
+    def share(self, lesson: Excluded) -> None:
+        """Tell the other searches what a timer or a buffer writes."""
+
+    def take_lessons(self) -> list[Excluded]:
+        """Return what the other searches have shared since the last call."""
+
     def finish(self, result: Judgement) -> None:
         """Complete the result of a search that has ended, for whatever reason."""
 
@@ -62,6 +72,15 @@ class Alone(Team):
 
     def note_trial(self, result: Judgement, news: str | None) -> None:
         pass
+
+    def announce(self, line: str) -> None:
+        pass
+
+    def share(self, lesson: Excluded) -> None:
+        pass
+
+    def take_lessons(self) -> list[Excluded]:
+        return []
 
     def finish(self, result: Judgement) -> None:
         pass

@@ -190,6 +190,8 @@ def test_the_correct_twin_passes_on_two_copies(tmp_path):
     assert code == 0, output
     assert "1 more copy of the application explored" in output
     assert output.splitlines()[-1].startswith("PASS")
+    for race in RACES:
+        assert f"\n{race}: " in output
 
 
 @pytest.mark.long
