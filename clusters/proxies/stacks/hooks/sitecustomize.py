@@ -19,6 +19,8 @@ from typing import Any
 # How many of the innermost frames may have the socket, and how many attributes may lead to it.
 _FRAMES = 3
 _ATTRIBUTE_HOPS = 3
+# The event loops that the last scan of the heap has found.
+_loops: set[Any] = set()
 
 
 def listen() -> None:
@@ -60,11 +62,34 @@ def _sender(thread: int, descriptor: int) -> list[FrameType]:
     if waiting_frame := thread_frames.get(idents.get(thread) or 0):
         return _callers(waiting_frame)
 
-    # No thread is known to wait. Collect the stacks of all tasks and greenlets, without importing their modules.
-    # The empty tuple stands for a class of which nothing is an instance.
-    task_class: Any = getattr(sys.modules.get("asyncio"), "Task", ())
-    greenlet_class: Any = getattr(sys.modules.get("greenlet"), "greenlet", ())
-    waiters = [value for value in gc.get_objects() if issubclass(type(value), (task_class, greenlet_class))]
+    # A scan of a large heap takes so long that an application's timers send statements faster than they can pass.
+    # So the event loops that an earlier scan has found are asked first.
+    known_tasks = [task for loop in _loops for task in sys.modules["asyncio"].all_tasks(loop)]
+    if known_tasks and (frames := _sender_among(known_tasks, thread_frames, descriptor)):
+        return frames
+    return _sender_among(_scan_heap(), thread_frames, descriptor)
+
+
+def _class_of(module: str, name: str) -> Any:
+    """Return a class without importing its module. The empty tuple stands for one of which nothing is an instance."""
+    return getattr(sys.modules.get(module), name, ())
+
+
+def _scan_heap() -> list[Any]:
+    """Return all tasks and greenlets, and remember the event loops of the tasks."""
+    task_class = _class_of("asyncio", "Task")
+    waiter_classes = task_class, _class_of("greenlet", "greenlet")
+    waiters = [value for value in gc.get_objects() if issubclass(type(value), waiter_classes)]
+    _loops.clear()
+    _loops.update(waiter.get_loop() for waiter in waiters if isinstance(waiter, task_class))
+    return waiters
+
+
+def _sender_among(
+    waiters: list[Any], thread_frames: dict[int, FrameType], descriptor: int
+) -> list[FrameType]:
+    """Return the stack of the task, greenlet or thread that waits for a socket, or []."""
+    task_class = _class_of("asyncio", "Task")
     stacks = {}
     for waiter in waiters:
         if isinstance(waiter, task_class):
