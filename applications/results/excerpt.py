@@ -144,6 +144,7 @@ def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int
         # Of the rest, keep only the commits and the writes to the finding's first table.
         ranks = {statement: rank for statement, rank in ranks.items() if rank <= 2 or statement.commits}
         ranks |= dict.fromkeys(_counterparts(conflict, statements), 1)
+        ranks |= dict.fromkeys(_other_checks(conflict, statements), 1)
         # The reader may also destroy what it has missed, as when it sums rows and then deletes all.
         for later in statements[statements.index(conflict.read) :]:
             if later.writes and (later.actor, later.table) == (
@@ -183,6 +184,22 @@ def _counterparts(conflict: Conflict, statements: Sequence[Statement]) -> list[S
     for write in (conflict.missed_write, conflict.own_write):
         by_actor_and_text[write.actor, write.text] = write
     return list(by_actor_and_text.values())
+
+
+def _other_checks(conflict: Conflict, statements: Sequence[Statement]) -> list[Statement]:
+    """Return the reader's earlier checks that also found no row before an insert.
+
+    One may check that a name is free, and another that a random id is. Their texts do not show which one matters.
+    """
+    if not only_inserts(conflict.missed_write):
+        return []
+    by_text = {
+        earlier.text: earlier
+        for earlier in statements[: statements.index(conflict.read)]
+        if earlier.actor == conflict.read.actor and earlier.text != conflict.read.text
+        if earlier.outcome == "no row" and earlier.reads_what(conflict.missed_write)
+    }
+    return list(by_text.values())[: _MAX_SHOWN - _USUAL_SHOWN]
 
 
 def table_rank(trial: Trial, statement: Statement) -> int:

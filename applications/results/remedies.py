@@ -32,7 +32,7 @@ CHECK_THEN_WRITE = (
 )
 STALE_CHECK = (
     "One request checked, and wrote after the other had changed what it checked."
-    " A constraint, or a lock before the check, usually mends this."
+    " One atomic step, a constraint, or a lock before the check usually mends this."
 )
 OVERWRITE = (
     "One request read, and wrote over what the other had changed since."

@@ -302,3 +302,11 @@ def test_the_line_is_where_the_application_decides(project, stacks, shown):
 def test_a_caller_of_all_requests_is_left_out(project):
     stacks = ["models.py:1 views.py:1 web.py:1", "models.py:2 views.py:2 web.py:1"]
     assert shown_frames(project, stacks, case="pay+refund") == "models.py:2 views.py:2"
+
+
+def test_the_check_of_a_random_id_does_not_push_out_that_of_the_name():
+    checks = ["SELECT 1 FROM t WHERE name = ?", "SELECT 1 FROM t WHERE uuid = ?"]
+    rows = [f"{actor} {check}" for actor in "AB" for check in checks]
+    trial = trial_of("serial", *rows, f"B {INSERT}", f"A {INSERT}")
+    trial.messages[:4] = [replace(message, label="SELECT t -> empty") for message in trial.messages[:4]]
+    assert {statement.text for statement in excerpt.excerpt_of(trial)} == {*checks, INSERT}
