@@ -16,6 +16,8 @@ from crosswind.reports.account import Account, Effect
 from crosswind.reports.statement import Statement
 
 TRIAL_VARIABLE = "CROSSWIND_TRIAL"
+# The faults that withhold a reply, and leave the connection open.
+SILENCES = ("hang", "late-reply")
 # The target of a disk call, and the label of the point that follows the last call.
 DISK = "disk"
 THE_END = "after the scenario"

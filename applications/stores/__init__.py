@@ -10,6 +10,10 @@ To add a kind of store:
    its tracker. The role, which starts the server, is in `system/servers/`.
 3. To offer it in an app.toml, add it to `STORES` in `appfile/file.py`. `appfile/dumps.py` makes its role,
    `appfile/urls.py` its URL, and `appfile/confinement.py` knows its usual port.
+4. To recognise it in a Compose file, add it to `clusters/container/compose_stores.py`.
+5. To name its requests, and to tell reads from writes, give its protocol a parser (`clusters/proxies/exchanges/`).
+6. If it has tables, list it in `results/rank.py` and `appfile/checks.py`.
+7. Name its driver in `stores.py` and as an extra.
 """
 
 from crosswind.applications.stores.differences import Difference, differences, show

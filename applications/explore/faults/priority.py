@@ -13,13 +13,11 @@ from crosswind.applications.explore.faults.series import IRREGULAR, LAST_OF_SERI
 from crosswind.applications.explore.profile.runs import polls_in
 from crosswind.applications.explore.running.cluster import Cluster
 from crosswind.applications.explore.search.queue import Round
-from crosswind.applications.results.result import Message, Point
+from crosswind.applications.results.result import SILENCES, Message, Point
 from crosswind.nemesis.nemesis import CLIENT
 
 # A fault after the server has acted leaves its caller in doubt, and most bugs come from that.
 _FAULTS_BY_LIKELIHOOD = ("lose-reply", "crash", "error-reply", "restart", "close", "lose-request")
-# These wait for a timeout of the caller.
-_SLOW = ("late-reply", "hang")
 _KILLS = ("crash", "restart")
 # Below this, differences in cost are mostly noise.
 _CHEAP_S = 1.0
@@ -53,7 +51,7 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
             fault_rank = len(_FAULTS_BY_LIKELIHOOD)
         return (
             point.first_run,
-            point.fault in _SLOW,
+            point.fault in SILENCES,
             kinds.get((point.source, point.target, *point.message), _Kind.WRITE),
             side == "request",
             fault_rank,
@@ -127,7 +125,7 @@ def with_ranks(
     for point in likely_first(list(by_point), seen, timers):
         repeat = by_point[point]
         exchange = (point.link, point.request, point.nth)
-        if point.fault in _SLOW or point.first_run:
+        if point.fault in SILENCES or point.first_run:
             # IRREGULAR is the highest rank, so adding it puts this trial behind every quick one.
             yield repeat._replace(rank=repeat.rank + IRREGULAR)
         elif repeat.rank <= LAST_OF_SERIES and point.nth > 1 and exchange not in promoted_exchanges:
@@ -146,16 +144,16 @@ class Costs:
         self._quick_s: deque[float] = deque(maxlen=20)
 
     def measure(self, point: Point, seconds: float) -> None:
-        if point.fault in (*_SLOW, *_KILLS):
+        if point.fault in (*SILENCES, *_KILLS):
             self._seconds[point.fault, point.link] = seconds
         else:
             self._quick_s.append(seconds)
 
     def delay(self, point: Point) -> int:
         """Return by how many rounds a fault comes later: one for each doubling of its time above the usual."""
-        if point.fault not in (*_SLOW, *_KILLS):
+        if point.fault not in (*SILENCES, *_KILLS):
             return 0
-        estimate_s = self._cluster.late_s if point.fault in _SLOW else self._cluster.start_s
+        estimate_s = self._cluster.late_s if point.fault in SILENCES else self._cluster.start_s
         usual_s = max(_CHEAP_S, 2 * statistics.median(self._quick_s or [0]))
         cost_s = self._seconds.get((point.fault, point.link), estimate_s)
         return math.ceil(math.log2(max(1, cost_s / usual_s)))

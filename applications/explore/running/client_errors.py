@@ -16,7 +16,7 @@ import traceback
 from collections.abc import Sequence
 
 from crosswind.applications.explore.running.scenario import is_connection_error
-from crosswind.applications.results.result import Message, Point
+from crosswind.applications.results.result import SILENCES, Message, Point
 from crosswind.nemesis.nemesis import CLIENT
 
 # How client libraries name the transient errors of databases and brokers.
@@ -38,7 +38,7 @@ def reached_client(point: Point, given: str, error: Exception, messages: Sequenc
         return True
     client_and_its_servers = {CLIENT, *(message.target for message in messages if message.source == CLIENT)}
     may_reach_client = point.source in client_and_its_servers or point.fault == "restart"
-    withholds_reply = point.fault in ("hang", "late-reply")
+    withholds_reply = point.fault in SILENCES
     return may_reach_client and is_connection_error(error, or_timeout=withholds_reply)
 
 

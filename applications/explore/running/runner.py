@@ -18,7 +18,15 @@ from crosswind.applications.explore.running.evidence import FAILURES, describe
 from crosswind.applications.explore.running.scenario import Scenario
 from crosswind.applications.explore.running.standby import Standby
 from crosswind.applications.results.grouping import symptoms_of
-from crosswind.applications.results.result import RECOVER_S, SAME_POLL, Message, Outcome, Point, Trial
+from crosswind.applications.results.result import (
+    RECOVER_S,
+    SAME_POLL,
+    SILENCES,
+    Message,
+    Outcome,
+    Point,
+    Trial,
+)
 from crosswind.clusters.proxies.traps import LATE_S
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime
@@ -507,7 +515,7 @@ class Runner:
 
         If so, `_learn_survival` then checks with a run without a fault that it still works.
         """
-        is_silent = trial.point and any(fault.fault in ("hang", "late-reply") for fault in trial.point.faults)
+        is_silent = trial.point and any(fault.fault in SILENCES for fault in trial.point.faults)
         return not is_silent and any(map(self._is_survived.get, symptoms_of(trial)))
 
 

@@ -10,6 +10,9 @@ To add a rule:
    For wrong rows, follow `refused.py`.
 3. List it below. The first finding hides those of later rules, so put a minor rule last.
 4. If the finding is not about rows, give it a rank in `_harm_without_rows` (`applications/results/rank.py`).
+5. Describe it in docs/reference/rules.md.
+
+The rules for deliveries, instances and timers compare whole recordings, and are in `production/rule.py`.
 
 A test needs no server. It fits what is expected from one control, and writes the evidence itself:
 

@@ -14,10 +14,10 @@ from crosswind.applications.explore.running.attempt import Attempt
 from crosswind.applications.explore.running.runner import LATER_RUNS
 from crosswind.applications.judgement.learning.controls import good_run
 from crosswind.applications.judgement.search.runner import CaseRunner
-from crosswind.applications.judgement.trials.task import SILENCES
 from crosswind.applications.results.result import (
     FAULTS,
     PAIRS,
+    SILENCES,
     Exploration,
     Message,
     Outcome,

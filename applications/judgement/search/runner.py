@@ -17,9 +17,9 @@ from crosswind.applications.judgement.search.application import Application
 from crosswind.applications.judgement.trials.confirmation import Result, confirm, first_result
 from crosswind.applications.judgement.trials.loop import settle
 from crosswind.applications.judgement.trials.running import TrialRun, run_trial
-from crosswind.applications.judgement.trials.task import SILENCES, Task
+from crosswind.applications.judgement.trials.task import Task
 from crosswind.applications.results.finding import Rule
-from crosswind.applications.results.result import Exploration, Outcome, Point
+from crosswind.applications.results.result import SILENCES, Exploration, Outcome, Point
 from crosswind.applications.stores import Difference
 
 _NO_TIMEOUT = (

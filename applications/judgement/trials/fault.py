@@ -34,9 +34,9 @@ from crosswind.applications.judgement.rules.evidence import FaultEvidence, Verdi
 from crosswind.applications.judgement.rules.under_fault import hits_provider
 from crosswind.applications.judgement.trials.gathering import Gathering
 from crosswind.applications.judgement.trials.liveness import POOL_SIZE, check_life, fails_early
-from crosswind.applications.judgement.trials.task import SILENCES, TIMERS_PENDING, Seen, Task
+from crosswind.applications.judgement.trials.task import TIMERS_PENDING, Seen, Task
 from crosswind.applications.results.finding import Rule
-from crosswind.applications.results.result import Message, Outcome
+from crosswind.applications.results.result import SILENCES, Message, Outcome
 from crosswind.applications.stores import State, differences
 from crosswind.nemesis.nemesis import CLIENT
 

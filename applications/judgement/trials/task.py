@@ -11,7 +11,6 @@ from crosswind.applications.results.result import Message, Outcome, Point
 from crosswind.applications.stores import Difference
 from crosswind.harness.scripted.schedule import Trace
 
-SILENCES = ("hang", "late-reply")
 # The symptom of a trial that must wait long, while the timers of earlier trials may still fire.
 TIMERS_PENDING = "may get late work of an earlier trial"
 
