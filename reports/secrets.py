@@ -78,6 +78,8 @@ _PLAIN = re.compile(r"-?\d{1,4}|true|false|\{\}|\[\]|")
 # A colon also separates the parts of a finding's name, as in "serial:POST /new-password:users".
 _FINDING = re.compile(r"\b(?:acknowledged|refused|atomic|serial|alive):(?:\S[^\n=\"'{]*)?\Z")
 _ROUTE = re.compile(r"\b[A-Z]{3,7} /[\w/*.-]*: \Z")
+# The rest of "password = client.get(key)" in a line of code. It has names only, so it holds no secret.
+_METHOD_CALL = re.compile(r"(?<= = )[a-z_]+(?:\.[a-z_]+)+\((?:[a-z_.]+(?:, [a-z_.]+)*)?\);?$", re.MULTILINE)
 _TRIALS = re.compile(r"[\d,]+ (?:of [\d,]+ )?trials?\b")
 # Every match of a pattern contains one of these. Few texts do, and this search is many times faster.
 _HINT = re.compile(
@@ -278,6 +280,7 @@ def _is_false_positive(match: re.Match[str]) -> bool:
 
     Our own texts can look like "name: secret". So a match is ignored if it lies in the name of a finding, such as
     "serial:POST /new-password:users", or if its value follows a route ("POST /token: ") or is a count of trials.
+    So is an assignment in a line of code, if its value is a call without any literal.
 
     A match is also ignored if its name is ambiguous, which means that it does not always denote a secret, and if its
     value is a number, is short, or begins a sentence.
@@ -291,6 +294,8 @@ def _is_false_positive(match: re.Match[str]) -> bool:
     is_in_finding_name = has_no_space_after_colon and _FINDING.search(text, context_start, match.start())
     follows_route = _ROUTE.search(text, context_start, value_start)
     if is_in_finding_name or follows_route or _TRIALS.match(text, value_start):
+        return True
+    if _METHOD_CALL.match(text, value_start):
         return True
 
     if not match.groupdict().get("ambiguous"):

@@ -343,3 +343,15 @@ def test_the_error_code_of_a_secret_reply_stays(path, value, is_secret):
 
 def test_the_error_code_of_a_redirect_stays():
     assert Secrets().hide("/a?code=access_denied /a?code=swordfish") == "/a?code=access_denied /a?code=***"
+
+
+def test_a_line_of_code_that_only_fetches_a_password_stays():
+    line = "main.py:117  password = redis_client.get(storage_key)"
+    assert Secrets().hide(line) == line
+
+
+@pytest.mark.parametrize(
+    "line", ["password=my.swordfish(x)", "password = my.swordfish(1)", "password = swordfish(x)"]
+)
+def test_a_password_that_resembles_a_call_is_hidden(line):
+    assert "swordfish" not in Secrets().hide(line)
