@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from functools import cached_property
 from itertools import combinations, product
 from typing import Any
@@ -17,6 +17,7 @@ from crosswind.harness.adapters.system import UserSystem
 from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning import machines
+from crosswind.harness.planning.faults import load_user_faults
 from crosswind.harness.planning.network import HOSTS, PROXIES
 from crosswind.harness.planning.plan import Plan, subject
 from crosswind.harness.planning.shapes import applies
@@ -543,7 +544,7 @@ def _exclusion_names(name: str) -> set[str]:
     These are its own name and the names of the faults that it includes.
     """
     if name not in NEMESES:
-        return {name, name_of(name)}
+        return {name, name_of(name), *_included_by_user_scenario(name)}
     needs = NEMESES[name].needs
     names = {name, *harms([name])}
     names.update(mixer for mixer in having("mixes") if name.startswith(mixer))
@@ -551,10 +552,31 @@ def _exclusion_names(name: str) -> set[str]:
     if name != Stop.name:
         names.update(nemesis.name for nemesis in (Kill, Partition) if nemesis.needs <= needs)
     if does_of(name).is_scenario:
-        # A scenario keeps nodes apart and pauses them. It needs a disk only to cut the power.
-        names.update((Partition.name, Pause.name))
-        if "disk" in needs:
-            names.add(PowerOff.name)
+        names |= _included_by_scenario(needs)
+    return names
+
+
+def _included_by_user_scenario(name: str) -> set[str]:
+    """Return the faults that a user's scenario includes, or nothing if the name is not that of a scenario."""
+    try:
+        faults = load_user_faults([name]).values()
+    except PlanError:  # It is a workload, or its plan will report the error.
+        return set()
+    return {
+        included
+        for fault in faults
+        if declared(fault).is_scenario
+        for included in _included_by_scenario(fault.needs)
+    }
+
+
+def _included_by_scenario(needs: Set[str]) -> set[str]:
+    # A scenario keeps nodes apart and pauses them. It needs a disk only to cut the power.
+    names = {Partition.name, Pause.name}
+    if Kill.needs <= needs:
+        names.add(Kill.name)
+    if "disk" in needs:
+        names.add(PowerOff.name)
     return names
 
 

@@ -116,3 +116,14 @@ def test_a_users_scenarios_are_played_among_the_built_in_ones(user_scenarios, tm
         for fault in mix.nemeses
     }
     assert played == scenarios
+
+
+def test_without_kill_leaves_out_only_the_users_scenario_that_kills(tmp_path):
+    file = tmp_path / "crashing.py"
+    file.write_text(USER_FILE.replace("raft_scenario()", 'raft_scenario(crash="kill")', 1))
+    summary = hunted(
+        lambda attempt, schedule: None, system=f"{file}:Store", time_s=180, nodes=(3,), without=("kill",)
+    )
+    played = {fault for mix in mixes(summary) for fault in mix.nemeses}
+    assert f"{file}:first" not in played
+    assert f"{file}:second" in played
