@@ -284,8 +284,8 @@ class _LogComparison:
         again = " for the second time" if is_repeated else ""
         self._add(
             "wrong-content",
-            f"{name_with_asker(call)} returned {returned}{again} at position {position}; the log has {in_log} there at"
-            f" applied index {index}",
+            f"{name_with_asker(call)} returned {returned}{again} at position {position + 1};"
+            f" the log has {in_log} there at applied index {index}",
             call,
         )
 

@@ -85,9 +85,9 @@ def test_reads_never_go_back() -> None:
 
 def test_a_read_holds_just_what_the_log_says() -> None:
     for content, words in (
-        ([85], "returned no element at position 1; the log has 87 there"),
-        ([87, 85], "returned 87 at position 0; the log has 85 there"),
-        ([85, 87, 85], "returned 85 for the second time at position 2; the log has no element there"),
+        ([85], "returned no element at position 2; the log has 87 there"),
+        ([87, 85], "returned 87 at position 1; the log has 85 there"),
+        ([85, 87, 85], "returned 85 for the second time at position 3; the log has no element there"),
     ):
         found = ran(LIST, append(1, "k1", 86, 1, 2, witness=3), read(4, "k2", content, 50, 60, witness=4))
         verdict = judged(found)
