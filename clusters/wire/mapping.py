@@ -250,7 +250,8 @@ class FieldMapping:
         for path in paths:
             if "grant" not in plain(path) and self._correction_key(scope, path) is None:
                 raise Unclear(
-                    f"the reply {_show(scope, shape)} has no term; write {_line('fields', path, outcome)},"
+                    f"the reply {_show(scope, shape)} has no term, so it may only confirm a receipt;"
+                    f" if it is Raft's reply, write {_line('fields', path, outcome)},"
                     f" or if Raft's reply is a call of its own, {_line('fields', path, None)}"
                 )
 
