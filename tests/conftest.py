@@ -15,6 +15,7 @@ from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator.docker import DockerCluster
 from crosswind.harness.defaults import SESSION
+from tests import collection
 from tests.required import lacking
 
 # Read before the tests are collected: importing the benchmarks sets both to 0.
@@ -45,6 +46,10 @@ def sampled_last_round() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("crosswind.applications.explore.search.stopping.WHOLE_ROUND_S", 0.0)
         yield
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(collection)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

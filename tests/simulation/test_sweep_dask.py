@@ -19,6 +19,8 @@ from crosswind.harness.search.sweep import Campaign, Tally, sweep
 
 pytest.importorskip("distributed")
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 CAMPAIGN = Campaign(first=1, seeds=60, nemeses=("partition",), count_all=True)
 
@@ -59,7 +61,6 @@ def _wait_for_workers(address: str, count: int) -> None:
         client.wait_for_workers(count, timeout=60)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_every_seed_counts_once_though_a_worker_dies(
     cluster: tuple[str, list[subprocess.Popen[bytes]]],
@@ -84,7 +85,6 @@ def test_every_seed_counts_once_though_a_worker_dies(
     assert (there.found, here.found) == ([], [])
 
 
-@pytest.mark.slow
 def test_a_bug_found_on_a_worker_is_saved_here(
     cluster: tuple[str, list[subprocess.Popen[bytes]]],
     tmp_path: Path,
@@ -99,7 +99,6 @@ def test_a_bug_found_on_a_worker_is_saved_here(
     assert (tmp_path / "reports" / "runs" / "latest" / "report.html").exists()
 
 
-@pytest.mark.slow
 def test_no_scheduler_is_one_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
