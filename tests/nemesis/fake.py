@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine, Mapping, Sequence
 from typing import Any, TypeVar
 
-from crosswind.nemesis import NEMESES
+from crosswind.nemesis import NEMESES, targets
 from crosswind.nemesis.nemesis import CAPABILITIES, CutKind, Facts, Link, Step
 from crosswind.nemesis.schedule import lacking
 
@@ -84,7 +84,7 @@ class FakeCluster:
         self.files = 2
         self.starts_empty = True
         self.expels_alone = False
-        self.leader_deadline_s = 2.0
+        self.leader_deadline_s = targets.LEADER_DEADLINE_S  # conftest.py shortens it
 
     def actions(self):
         return {"compact": (lambda node: None, ["node"])}

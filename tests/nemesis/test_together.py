@@ -172,7 +172,14 @@ def test_no_node_is_removed_while_another_one_is_missing() -> None:
     assert heal(cluster, removal).took_effect
 
 
+@pytest.fixture
+def no_lingering(monkeypatch: pytest.MonkeyPatch) -> None:
+    """End a removed node at once, because a fake node sends nothing that the others could hear."""
+    monkeypatch.setattr("crosswind.nemesis.operator.membership.LINGERS_S", 0.0)
+
+
 @pytest.mark.parametrize(("node", "asked"), [(A, (B, C)), (B, (A,))])
+@pytest.mark.usefixtures("no_lingering")
 def test_during_a_partition_the_other_side_is_asked_to_remove_a_node(node, asked) -> None:
     cluster = FakeCluster()
     removal = replace(step("membership", "one", 4), aim=node)
@@ -185,6 +192,7 @@ def test_during_a_partition_the_other_side_is_asked_to_remove_a_node(node, asked
 
 
 @pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.usefixtures("no_lingering")
 def test_a_minority_that_agrees_is_asked_until_it_is_a_majority_of_the_rest(size) -> None:
     cluster = FakeCluster([f"n-{it}" for it in range(size)])
     change = step("membership-partition", "majority")

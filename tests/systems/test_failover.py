@@ -99,7 +99,9 @@ def test_a_role_without_leaders_and_the_simulator_keep_their_draws(tmp_path):
         assert trial.schedule == simulation.schedule_of(plan)
 
 
-def test_an_aimed_fault_hits_the_leader_of_its_role(tmp_path):
+def test_an_aimed_fault_hits_the_leader_of_its_role(tmp_path, monkeypatch):
+    # Two roles have a leader each, so the wait for a single leader can only time out.
+    monkeypatch.setattr("crosswind.clusters.user.base.SETTLES_WITHIN_S", 0.0)
     plan = Plan("register", ("kill:db",), 1, system=word_of(Roles))
     cluster = plan.subject.cluster(plan, tmp_path)
     cluster._direct_nodes |= {
