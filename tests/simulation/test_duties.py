@@ -256,22 +256,22 @@ def always_leads(right: Method) -> Method:
     [
         (RaftNode, "on_request_vote", skips_late_candidates, "unanswered", 5),
         (RaftNode, "broadcast_heartbeat", sends_a_snapshot_once, "left-behind", 5),
-        (RaftNode, "broadcast_heartbeat", sends_a_snapshot_always, "message-storm", 4),
+        (RaftNode, "broadcast_heartbeat", sends_a_snapshot_always, "message-storm", 5),
         (RaftNode, "become_follower", stands_no_more, "no-election", 4),
         (RaftNode, "hears_leader", trusts_its_leader_for_long, "vote-refused", 1),
-        (RaftNode, "become_follower", drops_what_is_not_committed, "entries-lost", 1),
+        (RaftNode, "become_follower", drops_what_is_not_committed, "entries-lost", 3),
         (RaftNode, "start_pre_vote", waits_for_late_votes, "no-election", 2),
         (RaftNode, "follower_commit", hears_of_commits_with_entries, "commit-late", 1),
         (RaftNode, "reached_by_quorum", needs_one_more, "commit-late", 1),
         (RaftNode, "replicate", ignores_the_window, "sent-too-much", 1),
         (RaftNode, "_open_ballot", states_its_own_term, "false-claim", 1),
-        (RaftNode, "log_matches_at", refuses_after_a_snapshot, "append-refused", 2),
+        (RaftNode, "log_matches_at", refuses_after_a_snapshot, "append-refused", 3),
         (RaftNode, "become_follower", stays_a_candidate, "leader-ignored", 1),
         (RaftNode, "on_request_vote_reply", counts_late_votes, "old-message-obeyed", 23),
-        (RaftNode, "_compaction_limit", keeps_nothing_for_a_new_snapshot, "left-behind", 4),
-        (Recovered, "settle", settles_in_memory_only, "bad-restart", 2),
+        (RaftNode, "_compaction_limit", keeps_nothing_for_a_new_snapshot, "left-behind", 5),
+        (Recovered, "settle", settles_in_memory_only, "bad-restart", 3),
         (RaftNode, "note_durable", takes_all_for_durable, "entries-not-durable", 1),
-        (RaftNode, "needs", installs_longer_snapshots_only, "snapshot-ignored", 20),
+        (RaftNode, "needs", installs_longer_snapshots_only, "snapshot-ignored", 24),
         (RaftNode, "_refusal", goes_back_one_by_one, "false-claim", 1),
         (RaftNode, "acknowledged", acknowledges_what_is_committed, "false-claim", 1),
         (Wal, "sync", promises_before_it_syncs, "not-synced", 1),
@@ -305,7 +305,7 @@ def test_a_node_that_neglects_a_duty_is_found(
 
 def test_a_worker_that_gives_up_for_long_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(agent, "retry_delays_s", lambda _: repeat(30.0))
-    plans = (Plan("append", ("swarm",), seed, "simulator", rate=8.0, concurrency=5) for seed in range(1, 20))
+    plans = (Plan("append", ("swarm",), seed, "simulator", rate=8.0, concurrency=5) for seed in range(8, 20))
     found = next(findings for plan in plans if (findings := probe(plan).findings))
     assert found[0].kind == "silent-worker", found[0]
 

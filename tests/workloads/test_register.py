@@ -107,10 +107,15 @@ def test_what_clients_use_outlasts_a_time_without_a_leader(workload: Workload) -
 
     rng = Random(7)
     drawn = []
-    for _ in range(2000):
-        f, value = workload.draw(rng)
-        assert outcome(workload, f, value, refuse)[0] == "fail"
-        drawn.append(value[0])
+
+    async def call_without_a_leader() -> None:
+        for _ in range(2000):
+            f, value = workload.draw(rng)
+            with pytest.raises(Fail):
+                await workload.call(Operations(Carrier(refuse)), f, value)
+            drawn.append(value[0])
+
+    asyncio.run(call_without_a_leader())
     assert set(drawn) == set(drawn[:50])
 
 

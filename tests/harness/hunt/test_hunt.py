@@ -2,6 +2,7 @@
 
 import contextlib
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from unittest import mock
 
@@ -20,7 +21,7 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search.executors import processes
 from crosswind.harness.search.loop import drive
 from crosswind.nemesis.bursts import pairs
-from crosswind.nemesis.nemesis import Follows
+from crosswind.nemesis.nemesis import Aimed, Follows
 from crosswind.nemesis.pairs import Pair
 from crosswind.nemesis.schedule import draw, to_json
 from crosswind.reports.hunt.groups import grouped
@@ -41,6 +42,12 @@ def any_machine(tmp_path, monkeypatch):
     monkeypatch.setattr(Plan, "check_faults", lambda *_: None)
 
 
+@cache
+def first_fault(kind, nemesis, seed, nodes):
+    """Return the two steps of a kind's first fault. Most hunts here have the same seed, and so the same faults."""
+    return pairs(draw([kind], seed, nodes, (), 60, known={Aimed.parse(kind).name: nemesis}))[0]
+
+
 def drawn(plan):
     """Return a plan's schedule. Back to back, each kind has one turn of a second, as far as the time goes."""
     nodes = "abcde"[: plan.nodes]
@@ -51,7 +58,7 @@ def drawn(plan):
     for turn, word in enumerate(plan.turn_words[: int(plan.length_s)]):
         pair = Pair.parse(word)
         for half, kind in enumerate(pair[:2] if pair else [word]):
-            inject, heal = pairs(draw([kind], plan.seed, nodes, (), 60, known=known))[0]
+            inject, heal = first_fault(kind, known[Aimed.parse(kind).name], plan.seed, nodes)
             follows = Follows(2 * turn, pair.when, pair.on) if half else None
             steps += [
                 replace(it, number=2 * turn + half, at_s=turn + half / 10 + late_s, follows=follows)
