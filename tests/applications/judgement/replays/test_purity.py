@@ -48,7 +48,7 @@ def verdicts_alone(name):
 
 
 @pytest.mark.parametrize("name", SCENES)
-@settings(max_examples=5, deadline=None)
+@settings(max_examples=5, deadline=None, derandomize=True, database=None)
 @given(data=st.data())
 def test_recorded_trials_get_the_same_verdicts_in_any_order(name, data):
     log, trials = recorded(name)
@@ -86,7 +86,7 @@ def knowledge_of(comparison):
     return deepcopy(fields), comparison.extent()
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=30, deadline=None, derandomize=True, database=None)
 @given(st.lists(st.tuples(STATES, STATES), max_size=4))
 def test_a_question_does_not_change_the_comparison(pairs):
     comparison = comparison_that_omits()
