@@ -114,6 +114,7 @@ def test_a_session_is_opened_used_and_closed(running: Running) -> None:
     running.run(test())
 
 
+@pytest.mark.slow
 def test_clients_do_not_wait_for_each_other(running: Running) -> None:
     async def test() -> None:
         clients = [running.client() for _ in range(8)]
@@ -125,6 +126,7 @@ def test_clients_do_not_wait_for_each_other(running: Running) -> None:
     running.run(test())
 
 
+@pytest.mark.slow
 def test_a_refusal_arrives_as_one(running: Running) -> None:
     async def test() -> None:
         stranger = running.client(cluster_id="another")

@@ -88,6 +88,7 @@ def test_it_starts_with_seven_processes_at_fixed_ports(running: Running) -> None
     assert status.keys() >= {"node", "boot", "term", "role", "leader", "commit_index", "applied_index"}
 
 
+@pytest.mark.slow
 def test_everybody_dials_by_an_address_book_of_its_own(running: Running) -> None:
     cluster = running.cluster
     books = [cluster.addresses(site) for site in (*cluster.nodes, *cluster.workers, *cluster.client_sites)]
@@ -194,6 +195,7 @@ def test_nodes_come_back_after_a_power_failure(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_nodes_stand_still_while_their_logs_are_copied(
     running: Running, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -215,6 +217,7 @@ def test_nodes_stand_still_while_their_logs_are_copied(
     running.leader()
 
 
+@pytest.mark.slow
 def test_what_nodes_wrote_is_saved_and_nothing_is_left_behind(running: Running, tmp_path: Path) -> None:
     cluster = running.cluster
     running.run(cluster.save_logs(tmp_path))
