@@ -67,6 +67,7 @@ def answers(a: str, b: str) -> bool:
         ("pause", (B,), f"paused: {B}; resumed"),
         ("kill", (C,), f"killed: {C}; started again"),
     ],
+    ids=["partition", "latency", "loss", "rate", "pause", "kill"],
 )
 def test_a_fault_takes_effect_and_ends(
     kind: str, sides: tuple[str, ...], said: str, capsys: pytest.CaptureFixture[str]
