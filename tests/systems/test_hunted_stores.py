@@ -47,7 +47,9 @@ FLAGS |= {leaderless.StampsByWallClock: [], leaderless.LosesOneSlot: [], leaderl
 FLAGS[replaced.BootstrapsAlone].append("--without=set")
 
 WITHOUT_FAULTS = (leaderless.LosesOneSlot, leaderless.EvictsWhenIdle)
-# Two idle cores fit so many runs into one hunt. A busy machine gets further hunts until it has had as many.
+TIME_S = 90
+# Two idle cores fit so many runs into one hunt. A busy machine gets a second hunt that is long enough for as many.
+# Further short hunts would only repeat the opening runs.
 ENOUGH_RUNS = 18
 
 
@@ -64,7 +66,7 @@ def hunting(store, folder, *flags, seed=1):
         "crosswind",
         "hunt",
         "--system=mydb.py",
-        "--time=90s",
+        f"--time={TIME_S}s",
         f"--seed={seed}",
         *flags,
     ]
@@ -84,16 +86,17 @@ def failures(folder):
 
 @pytest.mark.parametrize("store", FLAGS, ids=lambda store: store.__name__)
 def test_a_broken_store_is_found(store, tmp_path):
-    runs = 0
-    for seed in range(1, ENOUGH_RUNS + 1):
-        with hunting(store, tmp_path, *FLAGS[store], seed=seed) as hunt:
+    time_s = TIME_S
+    for seed in (1, 2):
+        with hunting(store, tmp_path, *FLAGS[store], f"--time={time_s}s", seed=seed) as hunt:
             for line in hunt.stdout:
                 print(line, end="")
                 if failures(tmp_path):
                     break
-        runs += len(read(tmp_path / HUNTS / LATEST)[1])
+        runs = len(read(tmp_path / HUNTS / LATEST)[1])
         if failures(tmp_path) or runs >= ENOUGH_RUNS:
             break
+        time_s = TIME_S * ENOUGH_RUNS // runs
     assert failures(tmp_path)
     assert failures(tmp_path)[0].failure.name.faults != ("none",) or store in WITHOUT_FAULTS
 
