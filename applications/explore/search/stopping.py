@@ -208,7 +208,10 @@ def _lines_s(result: Exploration) -> float:
     failures = [trial for trial in result.failures if not trial.is_repeat]
     if not failures:
         return 0.0
-    return result.seconds_of.get("starts", 0.0) + 2 * sum(trial.seconds for trial in failures)
+    runs_s = [trial.seconds for trial in failures]
+    # The highest finding comes first, on programs that have just started. It may need three runs, each twice as slow.
+    first_finding_s = 6 * max(runs_s)
+    return result.seconds_of.get("starts", 0.0) + first_finding_s + 2 * sum(runs_s)
 
 
 def note_stop(result: Exploration, reason: str) -> None:

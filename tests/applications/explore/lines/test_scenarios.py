@@ -72,7 +72,7 @@ def test_a_finding_stands_without_lines_if_the_time_limit_leaves_none_for_them(t
 
 @pytest.mark.parametrize(
     ("outcome", "trial_s", "trials_until_s"),
-    [(Outcome.OK, 2, 180), (Outcome.FAIL, 2, 166), (Outcome.FAIL, 60, 144)],
+    [(Outcome.OK, 2, 180), (Outcome.FAIL, 2, 154), (Outcome.FAIL, 60, 144)],
 )
 def test_trials_leave_time_for_the_lines_of_a_failure(monkeypatch, outcome, trial_s, trials_until_s):
     clock = SimpleNamespace(now_s=0)
