@@ -205,11 +205,21 @@ def _other_checks(conflict: Conflict, statements: Sequence[Statement]) -> list[S
 def table_rank(trial: Trial, statement: Statement) -> int:
     """Return 0 if a statement is about the finding's first table, 1 for another of them, and else 2."""
     names = set(re.findall(r"\w+", statement.table))
-    tables = trial.finding.tables if trial.finding else []
-    for index, table in enumerate(tables):
+    for index, table in enumerate(_differing_tables(trial)):
         if names & set(re.findall(r"\w+", table)):
             return 0 if index == 0 else 1
     return 2
+
+
+def _differing_tables(trial: Trial) -> list[str]:
+    """Return the finding's tables. One that is named after its replies has none, so those of its parts count."""
+    finding = trial.finding
+    if not finding:
+        return []
+    tables_of_parts = [part.evidence.table for part in finding.parts if part.evidence]
+    if tables_of_parts and set(tables_of_parts).isdisjoint(finding.tables):
+        return tables_of_parts
+    return finding.tables
 
 
 def conflict_in(trial: Trial, statements: Sequence[Statement]) -> Conflict | None:

@@ -310,3 +310,13 @@ def test_the_check_of_a_random_id_does_not_push_out_that_of_the_name():
     trial = trial_of("serial", *rows, f"B {INSERT}", f"A {INSERT}")
     trial.messages[:4] = [replace(message, label="SELECT t -> empty") for message in trial.messages[:4]]
     assert {statement.text for statement in excerpt.excerpt_of(trial)} == {*checks, INSERT}
+
+
+def test_a_wrong_reply_is_explained_by_the_data_that_differs_with_it():
+    cache_read = "SELECT v FROM cache"
+    cache_write = "UPDATE cache SET v = ?"
+    rows = [f"{actor} {text}" for text in (cache_read, cache_write, READ, SET) for actor in "AB"]
+    trial = trial_of("serial", *rows)
+    trial.finding.tables = ["replies"]
+    trial.finding.parts.append(Part("serial:pay:t", "t:different", "", evidence=Evidence("t", "postgres")))
+    assert {statement.text for statement in excerpt.excerpt_of(trial)} == {READ, SET}
