@@ -123,7 +123,11 @@ def _cause_of_race(trial: Trial, excerpt: Sequence[Statement]) -> tuple[str, Seq
     rejected = rejected_write(trial)
     # The application may expect a rejection in one table, and have its race in another.
     if conflict and not (rejected and rejected.table == conflict.own_write.table):
-        return _remedy_for_conflict(trial, conflict), [conflict.own_write, conflict.read]
+        # The reader's next write may only fill a cache. Its read is then the statement on the data that differs.
+        statements = sorted(
+            (conflict.own_write, conflict.read), key=lambda statement: table_rank(trial, statement) == 2
+        )
+        return _remedy_for_conflict(trial, conflict), statements
     if rejected and trial.steps:
         return _remedy_for_rejection(trial, rejected), [rejected, *([conflict.read] if conflict else [])]
     return "", [statement for statement in excerpt if statement.writes]

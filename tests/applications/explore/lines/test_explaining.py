@@ -320,3 +320,9 @@ def test_a_wrong_reply_is_explained_by_the_data_that_differs_with_it():
     trial.finding.tables = ["replies"]
     trial.finding.parts.append(Part("serial:pay:t", "t:different", "", evidence=Evidence("t", "postgres")))
     assert {statement.text for statement in excerpt.excerpt_of(trial)} == {READ, SET}
+
+
+def test_the_line_to_change_is_not_that_of_a_cache():
+    trial = trial_of("serial", f"A {READ}", f"B {SET}", "A UPDATE cache SET v = ?")
+    _, (first, _) = remedies.cause_of(trial)
+    assert first.text == READ
