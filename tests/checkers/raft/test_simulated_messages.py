@@ -35,7 +35,6 @@ def first_kinds(mutant=None, **setup):
 MUTANTS = [
     ("half-quorum", "no-majority"),
     ("vote-in-memory", "two-votes"),
-    ("vote-in-memory", "term-fell"),
     ("any-log", "vote-for-less"),
     ("eager-truncate", "log-lost"),
     ("stale-cache", "prefix-mismatch"),
@@ -54,6 +53,16 @@ def test_a_mutant_breaks_its_rule_first(mutant, kind):
 @pytest.mark.long
 def test_two_leaders_come_first_where_votes_cannot_be_counted():
     assert "two-leaders" in first_kinds("half-quorum", fixed_members=False)
+
+
+@pytest.mark.long
+def test_a_term_that_a_restart_loses_is_seen_to_fall(monkeypatch):
+    def remember_in_memory(node, term, voted_for):
+        node.current_term = term
+        node.voted_for = voted_for
+
+    monkeypatch.setattr(RaftNode, "remember", remember_in_memory)
+    assert "term-fell" in first_kinds()
 
 
 def sending(kind, change):
