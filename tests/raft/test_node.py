@@ -286,6 +286,18 @@ def test_a_refusal_takes_the_leader_back_by_a_whole_term(
     assert message.prev_log_index == probe
 
 
+def test_a_late_refusal_of_entries_that_the_leader_has_lost_since_leads_to_a_probe() -> None:
+    longer = node(term=4, log=(1,) * 9)
+    longer.on_message(0, "b", heartbeat(1, (10, 1)))
+    [(late_refusal, _)] = sent(longer, AppendEntriesReply)
+
+    a = leader(log=(1, 2), term=4)
+    assert late_refusal.term == a.current_term
+    a.on_message(0, "b", late_refusal)
+    assert a.progress["b"].next_index == a.log.last_index + 1
+    assert a.progress["b"].match_index == 0
+
+
 def test_what_already_matches_is_never_replaced() -> None:
     a = node(term=2, log=(1, 1, 2))
     a.on_message(0, "b", heartbeat(2, (2, 1), commit=2))

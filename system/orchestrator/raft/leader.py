@@ -203,7 +203,9 @@ class Leading(Following):
             return
         if progress.probing and refused_index != progress.next_index - 1:
             return
-        next_index = min(refused_index, self.next_index_after_refusal(message))
+        # A follower refuses a message of an earlier term with its current term. If this node led then too, and its log
+        # was truncated since, such a refusal names an index beyond that log.
+        next_index = min(refused_index, self.next_index_after_refusal(message), self.log.last_index + 1)
         self._go_back(progress, max(progress.match_index + 1, next_index))
         if not progress.lacks_entries:
             self._send_append(src, progress, ())
