@@ -346,7 +346,7 @@ def test_the_error_code_of_a_redirect_stays():
 
 
 def test_a_line_of_code_that_only_fetches_a_password_stays():
-    line = "main.py:117  password = redis_client.get(storage_key)"
+    line = "vault.py:12  password = client.get(key)"
     assert Secrets().hide(line) == line
 
 
