@@ -211,6 +211,7 @@ MOVED = {
             "applications.explore.races.conflicts": "applications.explore.races.orders:only_in_first_run",
             "checkers.formats.jepsen_columns": "checkers.formats.jepsen:TRANSACTION",
             "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
+            "applications.results.result": "applications.judgement.trials.task:SILENCES",
             "harness.adapters.backends": "harness.adapters.system:Backend harness.adapters.system:CLUSTERS",
             "clusters.proxies.traps": """clusters.proxies.taps:SIDES clusters.proxies.taps:ALSO_BEFORE
                 clusters.proxies.taps:LATE_S""",
