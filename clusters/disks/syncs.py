@@ -24,6 +24,8 @@ import sys
 # LISTENING tells it that the filter is installed.
 SYNC = b"user.crosswind.sync"
 LISTENING = b"user.crosswind.listening"
+# The log has this in place of a path that the kernel did not let us read. No real path in the log is empty.
+HIDDEN_PATH = b""
 
 # {machine: (its AUDIT_ARCH, the number of seccomp, of sync, of syncfs)}
 _CALLS = {"x86_64": (0xC000003E, 317, 162, 306), "aarch64": (0xC00000B7, 277, 81, 267)}
@@ -175,20 +177,33 @@ def _listen(libc: ctypes.CDLL, listener: int, directory: str) -> None:
 
 
 def _log(directory: str, thread: int, base_fd: int, address: int) -> None:
-    """Read a path from this address in a thread's memory, and append it to the log of written paths.
+    """Append the path of a thread's call to the log of written paths.
 
-    base_fd: the thread's descriptor of the directory from which a relative path starts
     This must not access the disk, which may be blocked at a crash point.
     """
-    with contextlib.suppress(OSError, ValueError), open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:  # noqa: PTH123
+    try:
+        path = _read_path(thread, base_fd, address)
+    except PermissionError:
+        path = HIDDEN_PATH
+    except (OSError, ValueError):  # The caller was killed, or its call is invalid. So it writes nothing.
+        return
+    with contextlib.suppress(OSError), open(log_of(directory), "ab") as log:  # noqa: PTH123
+        log.write(path + b"\0")
+
+
+def _read_path(thread: int, base_fd: int, address: int) -> bytes:
+    """Read a path from this address in a thread's memory, and make it absolute.
+
+    base_fd: the thread's descriptor of the directory from which a relative path starts
+    """
+    with open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:  # noqa: PTH123
         memory.seek(address)
         path = memory.read(_PATH_MAX).partition(b"\0")[0]
-        if not path.startswith(b"/"):
-            base_fd = ctypes.c_int(base_fd).value  # The argument has arrived as an unsigned number.
-            link = "cwd" if base_fd == _AT_FDCWD else f"fd/{base_fd}"
-            path = os.readlink(f"/proc/{thread}/{link}".encode()) + b"/" + path  # noqa: PTH115
-        with open(log_of(directory), "ab") as log:  # noqa: PTH123
-            log.write(path + b"\0")
+    if path.startswith(b"/"):
+        return path
+    base_fd = ctypes.c_int(base_fd).value  # The argument has arrived as an unsigned number.
+    link = "cwd" if base_fd == _AT_FDCWD else f"fd/{base_fd}"
+    return os.readlink(f"/proc/{thread}/{link}".encode()) + b"/" + path  # noqa: PTH115
 
 
 def _is_on(directory: str, file: str) -> bool:

@@ -18,7 +18,7 @@ from typing import Any
 
 from crosswind.applications.explore.disk.command import NAME, Command, command_on, scratch_disk
 from crosswind.applications.explore.disk.notes import Notes
-from crosswind.applications.explore.disk.outside import written_outside
+from crosswind.applications.explore.disk.outside import why_unwatched, written_outside
 from crosswind.applications.explore.disk.search import CrashStates
 from crosswind.applications.explore.disk.servers import Servers
 from crosswind.applications.explore.disk.subject import Crash, Refused, Subject, limit_notes
@@ -271,8 +271,7 @@ class DiskExplorer:
             if states and crash and crash.lost_power:
                 states.begin(app.disks[crash.node], crash)
         if not crash:
-            for path in written_outside(app.disks.values(), started_s):
-                self.result.account.leave_out(BLIND_SPOTS, self.hide(str(path)).replace(key, "KEY"), _OUTSIDE)
+            self._note_files_outside(app, key, started_s)
 
         check = partial(self.scenario.check, app, key, finished)
         if not (states and crash and crash.lost_power):
@@ -315,6 +314,14 @@ class DiskExplorer:
                     return
                 raise
             states.advance(crash)
+
+    def _note_files_outside(self, app: Subject, key: str, started_s: float) -> None:
+        """Record a gap for each file that no fault reaches, and one if such files could not be seen."""
+        account = self.result.account
+        for path in written_outside(app.disks.values(), started_s):
+            account.leave_out(BLIND_SPOTS, self.hide(str(path)).replace(key, "KEY"), _OUTSIDE)
+        if reason := why_unwatched(app.disks.values()):
+            account.leave_out(BLIND_SPOTS, "files outside the working directory", reason)
 
     def _logs(self, app: Subject) -> dict[str, list[str]]:
         return {name: log_lines(app.output(name), self.hide) for name in app.disks}

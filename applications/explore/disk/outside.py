@@ -15,19 +15,19 @@ _VOLATILE = ("/proc/", "/sys/", "/dev/", "/run/")
 _CACHES = ("/__pycache__/", "/hsperfdata_")
 # The kernel's clock for files is this coarse.
 _TICK_S = 0.01
+_NO_FILTER = 'Crosswind can watch them only on Linux 5.8 or newer, and not with network="hosts"'
+_NO_PERMISSION = (
+    "the kernel hid which files the program writes;"
+    " run the test as root, or set the sysctl kernel.yama.ptrace_scope to 0"
+)
 
 
 def written_outside(disks: Collection[Disk], since_s: float) -> Iterator[Path]:
     """Yield the files written outside the disks since the Unix time `since_s`, if they still exist."""
     for disk in disks:
-        log = Path(syncs.log_of(str(disk.path)))
-        if not log.exists():
-            continue
         # The launcher keeps the program's stdin, stdout and stderr in files beside the disk.
         launcher_files = {disk.path.parent / stream for stream in parent.STREAMS}
-        # The log lists the files that were opened for writing. Each name ends with a zero byte.
-        names = log.read_bytes().split(b"\0")[:-1]
-        for name in sorted(set(names)):
+        for name in sorted(_logged_names(disk) - {syncs.HIDDEN_PATH}):
             with contextlib.suppress(OSError):
                 path = Path(os.fsdecode(name))
                 # A name such as /dev/stdout is not resolved, since it would lead to a file of this process.
@@ -38,6 +38,24 @@ def written_outside(disks: Collection[Disk], since_s: float) -> Iterator[Path]:
                     continue
                 if path.is_file() and path.stat().st_ctime >= since_s - _TICK_S:
                     yield path
+
+
+def why_unwatched(disks: Collection[Disk]) -> str | None:
+    """Return why `written_outside` may have missed a file, or None if all writes were seen."""
+    if not all(disk.ask("hears_syncs") for disk in disks):
+        return _NO_FILTER
+    if any(syncs.HIDDEN_PATH in _logged_names(disk) for disk in disks):
+        return _NO_PERMISSION
+    return None
+
+
+def _logged_names(disk: Disk) -> set[bytes]:
+    """Return the names of the files that the disk's programs have opened for writing."""
+    log = Path(syncs.log_of(str(disk.path)))
+    if not log.exists():
+        return set()
+    # Each name ends with a zero byte.
+    return set(log.read_bytes().split(b"\0")[:-1])
 
 
 def _is_volatile(path: Path) -> bool:

@@ -437,6 +437,36 @@ def test_a_file_outside_the_disk_is_a_gap(writes, is_gap, tmp_path):
     assert [it.partition(":")[0] for it in result.gaps] == [str(tmp_path / "kept")] * is_gap
 
 
+# The kernel hides the memory of a process that is not dumpable, as Yama does for all but one's descendants.
+EXPLORES_A_PRIVATE_PROGRAM = """
+import sys, crosswind
+writer = f"import ctypes; ctypes.CDLL(None).prctl(4, {sys.argv[1]}); open('inside', 'w').write('1')"
+result = crosswind.explore(
+    crosswind.Program(["{python}", "-S", "-c", writer]), lambda app, key: app.run(), "kill",
+    check=lambda app, key, finished: None, seed=1, watch_s=0.2,
+)
+print(result.gaps)
+"""
+
+
+@pytest.mark.parametrize("is_dumpable", [True, False])
+def test_it_is_a_gap_if_the_kernel_hides_which_files_are_written(is_dumpable):
+    without_ptrace = ["setpriv", "--bounding-set=-sys_ptrace"] if os.geteuid() == 0 else []
+    command = [*without_ptrace, sys.executable, "-c", EXPLORES_A_PRIVATE_PROGRAM, str(int(is_dumpable))]
+    gaps = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()[-1]
+    if is_dumpable:
+        assert gaps == "[]"
+    else:
+        assert "the kernel hid which files the program writes" in gaps
+
+
+def test_it_is_a_gap_if_there_is_no_filter(monkeypatch):
+    monkeypatch.setattr("crosswind.clusters.disks.syncs.command", lambda directory: [])
+    program = crosswind.Program(["sh", "-c", "echo 1 > inside"])
+    result = explored(program, lambda app, key: app.run(), "kill", check=lambda app, key, finished: None)
+    assert [gap.partition(":")[0] for gap in result.gaps] == ["files outside the working directory"]
+
+
 def test_a_file_that_a_server_keeps_open_outside_its_disk_is_a_gap(tmp_path):
     (tmp_path / "server.py").write_text(SERVER.replace('"log"', repr(str(tmp_path / "log"))))
     server = crosswind.Program(
