@@ -124,9 +124,13 @@ def test_redis_py_late_reply():
 )
 def test_redis_py_counter(options):
     def count(app, key):
-        with suppress(redis.ConnectionError):
+        possible_values = [b"1"]
+        try:
             redis.Redis(app.address("db").host, **options).incr(key)
-        assert redis.Redis(app.address("db", direct=True).host).get(key) == b"1"
+        except redis.ConnectionError:
+            # If a reply of the handshake was lost, the client has not sent its command.
+            possible_values.append(None)
+        assert redis.Redis(app.address("db", direct=True).host).get(key) in possible_values
 
     crosswind.explore(Store, count, "lose-reply")
 
