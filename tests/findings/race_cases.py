@@ -254,16 +254,25 @@ def lock(app, key, twin):
             return db.set(f"{key}/lock", "held", nx=True)
         return db.get(f"{key}/lock") is None and db.set(f"{key}/lock", "held")
 
+    def acquire(db):
+        # A search is incomplete if an actor never gives up, because it cannot try what happens then.
+        for _ in range(3):
+            if is_taken(db):
+                return True
+            time.sleep(0.005)
+        return False
+
     def deposit():
         with redis_at(app) as db:
-            while not is_taken(db):
-                time.sleep(0.005)
+            if not acquire(db):
+                return 0
             db.set(key, int(db.get(key) or 0) + 10)
             db.delete(f"{key}/lock")
+            return 10
 
-    app.together(deposit, deposit)
+    amounts = app.together(deposit, deposit)
     with redis_at(app, direct=True) as db:
-        assert db.get(key) == b"20", "a deposit is lost"
+        assert int(db.get(key)) == sum(amounts), "a deposit is lost"
 
 
 def rq(app, key, twin):

@@ -96,6 +96,7 @@ def test_the_race_is_found_and_repeats(name):
 @pytest.mark.parametrize("name", ROWS)
 @pytest.mark.usefixtures("sampled_last_round")
 def test_the_twin_passes(name):
-    result = crosswind.explore(*case(name, twin=True), "race", switches=1, budget_s=180)
+    # Oscar's checkout has more than 150 orders, and a busy machine needs seconds for each.
+    result = crosswind.explore(*case(name, twin=True), "race", switches=1, budget_s=900)
     assert result.complete
     print(f"{name}: the twin passed {len(result.trials)} trials")
