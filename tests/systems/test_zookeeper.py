@@ -19,14 +19,14 @@ from tests.required import lacking
 @pytest.mark.skipif(sys.platform != "linux", reason="a system that is not the orchestrator needs Linux")
 @pytest.mark.long
 def test_reads_after_a_write_are_linearizable(tmp_path: Path) -> None:
-    # The partition lasts long enough for a second election: a failed one can cost `initLimit`, which is 10 s.
+    # The partition lasts long enough for a third election: a failed one can cost `initLimit`, which is 10 s.
     cut = Step(
         0, 2.0, "partition", "inject", "isolate-leader", {"pick": 0.0, "of": "leader", "cannot": "speak"}
     )
     path = tmp_path / "schedule.json"
-    write([cut, replace(cut, at_s=20.0, action="heal")], path)
+    write([cut, replace(cut, at_s=32.0, action="heal")], path)
     try:
-        plan = Plan("register", (), seed=1, system="zookeeper", time_limit_s=22, schedule=str(path))
+        plan = Plan("register", (), seed=1, system="zookeeper", time_limit_s=34, schedule=str(path))
     except PlanError as missing:
         lacking("zookeeper", "ZooKeeper", missing)
     result = run_plan(plan, tmp_path)
