@@ -44,6 +44,10 @@ _READY_IN_TRANSACTION = (b"Z\0\0\0\5T", b"Z\0\0\0\5E")
 # How many of a request's tables or keys are reported.
 _MAX_KEYS = 32
 _READS_ROWS = re.compile(rb"\b(SELECT|JOIN|USING)\b|\bSET\b.*\bFROM\b", re.IGNORECASE | re.DOTALL)
+# A whole Query message of PostgreSQL that touches no table. asyncpg's pool sends it after each use of a connection.
+_RESETS_SESSION = re.compile(
+    rb"Q.{4}(\s*(SELECT pg_advisory_unlock_all\(\)|CLOSE ALL|UNLISTEN \*|RESET ALL);)+\0", re.DOTALL
+)
 
 
 @dataclass(eq=False, slots=True)
@@ -425,6 +429,8 @@ def _depends_on_unlocked_rows(exchange: Exchange) -> bool:
 
     It may if it contains a query, calls a function, or consists of several statements.
     """
+    if _RESETS_SESSION.fullmatch(exchange.request):
+        return False
     name = exchange.name or ""
     if ", " in name or name.startswith("MERGE") or _calls_function(exchange):
         return True

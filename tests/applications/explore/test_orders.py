@@ -9,7 +9,9 @@ import pytest
 
 from crosswind.applications.explore.races.orders import Order, Orders
 from crosswind.applications.results.result import ORDERS
+from crosswind.clusters.proxies.exchanges.exchange import Exchange
 from crosswind.clusters.proxies.exchanges.sql import calls_own_function
+from crosswind.clusters.proxies.gate import _depends_on_unlocked_rows
 from crosswind.harness.scripted.order import RaceStep, overlaps, parse_order, spell_order
 from crosswind.harness.scripted.schedule import NAMES, Choice, Schedule, Stage, Trace
 from crosswind.reports.account import Account
@@ -245,6 +247,19 @@ def test_a_poll_that_was_cut_off_is_a_gap():
 )
 def test_only_a_function_of_the_user_may_read_and_write(text, is_own):
     assert calls_own_function(text) is is_own
+
+
+@pytest.mark.parametrize(
+    ("further_statement", "is_compound"),
+    [(b"", False), (b"INSERT INTO bills SELECT max(id) + 1 FROM bills;", True)],
+)
+def test_the_reset_of_a_session_is_atomic_unless_it_also_writes(further_statement, is_compound):
+    text = (
+        b"SELECT pg_advisory_unlock_all();\nCLOSE ALL;\nUNLISTEN *;\nRESET ALL;" + further_statement + b"\0"
+    )
+    query = b"Q" + (len(text) + 4).to_bytes(4) + text
+    exchange = Exchange("postgres", "SELECT pg_advisory_unlock_all, CLOSE, UNLISTEN", request=query)
+    assert _depends_on_unlocked_rows(exchange) is is_compound
 
 
 @pytest.mark.parametrize(("ready", "is_followed"), [(("A", "worker"), True), (("worker",), False)])
