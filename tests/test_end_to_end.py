@@ -131,7 +131,7 @@ def test_a_correct_system_passes_and_leaves_a_whole_record(project: Project) -> 
 @pytest.mark.slow
 @pytest.mark.long
 def test_clusters_of_one_and_of_five(flags: tuple[str, ...], project: Project) -> None:
-    harness = project.start("--workload=register", "--seed=3", "--time-limit=4", *flags)
+    harness = project.start("--workload=register", "--seed=3", "--time-limit=10", *flags)
     output, _ = harness.communicate(timeout=120)
     assert harness.returncode == 0, output
     results = json.loads((project.latest / "results.json").read_text())
