@@ -43,8 +43,17 @@ async def write_and_read(cluster: SystemCluster, value: int | None) -> Any:
     return await client.read("k")
 
 
+async def read_at_each_node(cluster: SystemCluster) -> list[Any]:
+    """Read the value at each node, which makes that node store it.
+
+    A write reaches only two nodes, and the order in which they have started decides which. If one of the two then
+    loses its power, the value is left on a minority, and a read may miss it.
+    """
+    return [await cluster.client(f"reader-{node}", client_id=node, pinned=node).read("k") for node in NAMES]
+
+
 def test_the_store_of_the_example_never_syncs(tmp_path: Path) -> None:
-    """So it keeps its values when it is killed, and when a minority loses its power, but not when all do."""
+    """So a value on all nodes survives a kill, and a minority's loss of power, but not that of all nodes."""
 
     async def play() -> None:
         cluster = await up(tmp_path / "data")
@@ -52,7 +61,7 @@ def test_the_store_of_the_example_never_syncs(tmp_path: Path) -> None:
             assert await write_and_read(cluster, 1) == 1
             await cluster.kill(NAMES, lose_unsynced=True)
             await cluster.start_nodes(NAMES)
-            assert await write_and_read(cluster, None) == 1
+            assert await read_at_each_node(cluster) == [1, 1, 1]
             for nodes, left in ((NAMES[:1], 1), (NAMES, None)):
                 facts = await cluster.cut_power(nodes, None)
                 assert all(of["gone"] for of in facts.values())
