@@ -47,6 +47,7 @@ def explore(shop, listener):
     return explore
 
 
+@pytest.mark.long
 def test_a_recorded_script_shows_a_doubled_row_a_lost_job_and_a_race(explore, shop, listener):
     listener.close()
     (shop / "compose.override.yml").write_text(

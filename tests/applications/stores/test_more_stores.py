@@ -35,7 +35,7 @@ def server(kind):
     ("kind", "table", "port"),
     [
         ("smtp", "store:mails", 18471),
-        ("mongodb", "receipts", 18472),
+        pytest.param("mongodb", "receipts", 18472, marks=pytest.mark.long),
         ("s3", "store:receipts", 18473),
         pytest.param("rabbitmq", "store:receipts", 18474, marks=pytest.mark.long),
     ],
