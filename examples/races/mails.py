@@ -6,6 +6,8 @@ import psycopg
 from celery import Celery
 
 app = Celery()
+# With remote control, a timer sends requests to Redis. They would use up the worker's turns when an order is repeated.
+app.conf.worker_enable_remote_control = False
 
 
 @app.task
