@@ -17,7 +17,7 @@ ROOT = Path(__file__).parent
 QUICK_LIMIT_S = 600
 SLOW_LIMIT_S = 1800
 LONG_LIMIT_S = 3600
-SLOW_MARKERS = {"slow", "systems", "browser", "docker", "wheel"}
+SLOW_MARKERS = {"slow", "systems", "browser", "docker", "wheel", "gate"}
 # A test may swallow the error of its time limit, or hang again while it cleans up. So the error comes again.
 REPEAT_S = 120
 

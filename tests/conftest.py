@@ -15,7 +15,7 @@ from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator.docker import DockerCluster
 from crosswind.harness.defaults import SESSION
-from tests import collection
+from tests import collection, tiers
 from tests.required import lacking
 
 # Read before the tests are collected: importing the benchmarks sets both to 0.
@@ -48,8 +48,15 @@ def sampled_last_round() -> Iterator[None]:
         yield
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--tier", choices=tiers.TIERS, help="run one tier of Crosswind's own tests; see tests/tiers.py"
+    )
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(collection)
+    config.pluginmanager.register(tiers)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -55,6 +55,7 @@ def test_the_systems_that_are_described_are_listed() -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PAGES)
 def test_generated_pages_say_what_is_true_today(name: str) -> None:
     assert (ROOT / "docs" / name).read_text(encoding="utf-8") == PAGES[name](), "run python scripts/pages.py"
@@ -94,6 +95,7 @@ def test_each_redirect_leads_to_a_section_that_exists():
         assert not section or section in anchors(ROOT / "docs" / new_page), new_location
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     sorted(run.parent.name for run in FOUND.glob("*/run.json") if f"found/{run.parent.name}.md" not in PAGES),
@@ -105,6 +107,7 @@ def test_a_saved_run_without_a_page_still_fails_and_has_a_row(name):
     assert f"`{run.meta['command']}`" in row
 
 
+@pytest.mark.slow
 def test_links_lead_somewhere_and_every_page_has_one():
     of_benchmarks = set(ROOT.glob("benchmarks/**/*.md")) - {ROOT / "benchmarks/baseline_template.md"}
     pages = set(ROOT.glob("docs/**/*.md")) | of_benchmarks

@@ -3,8 +3,11 @@
 import re
 from pathlib import Path
 
+import pytest
 from mkdocs.config import load_config
 from mkdocs.structure.files import Files
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[1]
 # These pages were directly in docs/ before it had folders.

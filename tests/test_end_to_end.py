@@ -96,7 +96,7 @@ needs_proc = pytest.mark.skipif(
 
 
 @needs_proc
-@pytest.mark.slow
+@pytest.mark.smoke
 def test_a_correct_system_passes_and_leaves_a_whole_record(project: Project) -> None:
     harness = project.start("--workload=append", "--nemesis=partition", "--seed=11", "--time-limit=6")
     output, _ = harness.communicate(timeout=120)

@@ -1,4 +1,4 @@
-"""Crosswind as a user has it. `.ci/run wheel installed` runs these tests with the wheel alone, without any extra."""
+"""Crosswind as a user has it. `.ci/run wheel` runs these tests with the wheel alone, without any extra."""
 
 import re
 import shutil

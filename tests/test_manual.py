@@ -1,4 +1,4 @@
-"""The README and the manual do what they say. `.ci/run wheel examples` runs their blocks from the wheel."""
+"""The README and the manual do what they say. `.ci/run wheel` runs their blocks from the wheel."""
 
 import os
 import re

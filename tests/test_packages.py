@@ -14,6 +14,8 @@ import pytest
 from crosswind._moved import _DISSOLVED, MOVED
 from crosswind.checkers.cli import EXIT_CODES
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("checkers", "nemesis", "system", "clusters", "workloads", "reports", "harness", "applications")
 ALLOWED: dict[str, tuple[str, ...]] = {
@@ -196,7 +198,6 @@ sys.meta_path.insert(0, Finder)
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("command", "time_limit"), [("run", "3s"), ("hunt", "10s")])
 def test_a_test_of_a_database_imports_nothing_of_applications(command, time_limit, tmp_path):
     hooks = tmp_path / "hooks"

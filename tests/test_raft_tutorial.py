@@ -33,7 +33,8 @@ def build_and_run(folder):
     )
 
 
-@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.gate
 @pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
 def test_the_store_fails_by_its_rule_and_passes_with_the_fix(tmp_path):
     folder = shutil.copytree(

@@ -1,4 +1,4 @@
-"""What users' type checkers and editors see. .ci/run also runs mypy against the installed wheel."""
+"""What users' type checkers and editors see. `.ci/run wheel` also runs mypy against the installed wheel."""
 
 import os
 import re
@@ -8,6 +8,8 @@ import sys
 import pytest
 
 import crosswind
+
+pytestmark = pytest.mark.slow
 
 RIGHT = """
 from collections.abc import Sequence
@@ -88,7 +90,6 @@ crosswind.runs  # attr-defined
 """
 
 
-@pytest.mark.slow
 def test_mypy_accepts_a_right_file_and_finds_each_mistake_in_a_wrong_one(tmp_path):
     (tmp_path / "right.py").write_text(RIGHT)
     (tmp_path / "wrong.py").write_text(WRONG)

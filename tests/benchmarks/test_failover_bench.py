@@ -14,6 +14,8 @@ from benchmarks.failover_probes import Inputs
 from benchmarks.histogram import quantile
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs
 
+pytestmark = pytest.mark.slow
+
 QUICK = Knobs(sync_samples_ms=(1.0, 2.0), lag_samples_ms=(1.0,), link_samples_ms=(2.0, 3.0))
 CONDITIONS = Conditions("2026-11-22", 2, "Linux", "3.11", 0.5)
 
@@ -36,7 +38,6 @@ def test_a_simulated_failover_takes_an_election_timeout_and_four_messages() -> N
         (replace(QUICK, lag_samples_ms=(81.0,)), 40.0),
     ],
 )
-@pytest.mark.slow
 def test_slower_measured_samples_make_simulated_failovers_slower(slower: Knobs, by_ms: float) -> None:
     usual_ms, slower_ms = (quantile(on_simulator(25, 2, knobs), 0.5) for knobs in (QUICK, slower))
     assert slower_ms - usual_ms > by_ms / 2

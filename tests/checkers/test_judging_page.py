@@ -60,6 +60,7 @@ def test_the_example_prints_what_the_page_shows(tmp_path: Path) -> None:
     assert without_times(found.stdout) in without_times(README)
 
 
+@pytest.mark.slow
 def test_a_model_of_ones_own(tmp_path: Path) -> None:
     (tmp_path / "mine.py").write_text(block("python", "DOUBLER"), "utf-8")
     did = "{:process 0, :type :%s, :f :double}{:process 0, :type :%s, :f :double}"
@@ -148,6 +149,7 @@ def test_the_table_of_options_is_the_registrys() -> None:
         assert set(re.findall("`(.*?)`", found[option.split()[0]])) & set(JUDGES) == expected, option
 
 
+@pytest.mark.slow
 def test_judging_imports_nothing_heavy() -> None:
     program = (
         "import sys, crosswind.checkers.judging, crosswind.checkers.formats.reading;"

@@ -19,12 +19,13 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.system.example import Store
 
+pytestmark = pytest.mark.slow
+
 OUTSIDE = "another process killed it, or the kernel did for lack of memory"
 TOLD = "another process told it to end, or it gave up by itself"
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="a user's own system needs Linux")
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("number", "said"), [(signal.SIGKILL, OUTSIDE), (signal.SIGTERM, f"{TOLD} (exit code -15)")]
 )

@@ -25,6 +25,8 @@ from crosswind.clusters.process.processes import process_state
 from tests.clusters.lab import finish
 from tests.clusters.orphans import STUBBORN, A
 
+pytestmark = pytest.mark.slow
+
 
 def wait_until(condition: Callable[[], bool], timeout_s: float = 10.0) -> None:
     deadline_s = time.monotonic() + timeout_s
@@ -88,7 +90,6 @@ def run(tmp_path: Path) -> Iterator[Run]:
         run.harness.stdout.close()
 
 
-@pytest.mark.slow
 def test_a_harness_killed_in_mid_run_leaves_nothing(run: Run) -> None:
     outside = run.directory / "outside"
     outside.mkdir()
@@ -101,20 +102,17 @@ def test_a_harness_killed_in_mid_run_leaves_nothing(run: Run) -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux kills children with their parent")
-@pytest.mark.slow
 def test_a_supervisor_killed_in_mid_run_takes_everything_along(run: Run) -> None:
     os.kill(run.told["supervisor"], signal.SIGKILL)
     run.assert_nothing_is_left()
 
 
-@pytest.mark.slow
 def test_a_terminated_supervisor_takes_everything_along(run: Run) -> None:
     os.kill(run.told["supervisor"], signal.SIGTERM)
     run.assert_nothing_is_left()
     assert run.scratch.exists(), "the harness is there to look into it"
 
 
-@pytest.mark.slow
 def test_ctrl_c_in_the_terminal_reaches_the_harness_alone(run: Run) -> None:
     assert run.told["session"] == run.told["supervisor"], "a session of its own"
     assert all(os.getsid(pid) == run.told["session"] for pid in run.pids)
@@ -149,7 +147,6 @@ OBEDIENT = "print('up', flush=True); import time; time.sleep(1000)"
 GRACEFUL = "import signal, sys; signal.signal(15, lambda *_: sys.exit(7)); " + OBEDIENT
 
 
-@pytest.mark.slow
 def test_processes_are_stopped_resumed_killed_and_started_again(tmp_path: Path) -> None:
     async def run() -> None:
         exits: list[dict[str, Any]] = []
@@ -195,7 +192,6 @@ def test_a_node_that_is_still_being_killed_starts_again_once_it_has_ended(tmp_pa
     finish(run())
 
 
-@pytest.mark.slow
 def test_an_end_that_nobody_asked_for_is_told(tmp_path: Path) -> None:
     async def run() -> None:
         exits: list[dict[str, Any]] = []
@@ -227,7 +223,6 @@ def test_what_cannot_be_done_is_one_clear_line(tmp_path: Path) -> None:
     finish(run())
 
 
-@pytest.mark.slow
 def test_how_late_messages_pass_the_supervisor_counts_as_the_hosts_delay(tmp_path: Path) -> None:
     lag = tmp_path / "lag.jsonl"
 

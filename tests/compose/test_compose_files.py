@@ -101,6 +101,7 @@ def test_without_an_engine_one_line_says_what_to_do(command: str, tmp_path: Path
         assert part in done.stderr
 
 
+@pytest.mark.slow
 def test_without_docker_one_line_says_what_to_do(tmp_path: Path) -> None:
     done = run("up", {"PATH": str(tmp_path)})
     assert done.returncode == 1
@@ -124,6 +125,7 @@ def test_a_port_that_is_none_is_refused() -> None:
         commands.chosen_ports({"MINIO_PORT": "ninety"})
 
 
+@pytest.mark.slow
 def test_an_unknown_command_is_answered_with_the_known() -> None:
     done = run("upp", {})
     assert done.returncode == 2
@@ -144,6 +146,7 @@ def test_an_engine_that_gives_no_answer_is_not_waited_for_without_end(
         engine.realtime_allowed("any")
 
 
+@pytest.mark.slow
 def test_containers_go_down_one_after_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two at once can lock the engine up (clusters/container/leftovers.py)."""
     said = tmp_path / "said"

@@ -77,6 +77,7 @@ def test_what_makes_no_sense_is_one_line_that_names_the_variable(change: dict[st
     assert str(raised.value).startswith(next(iter(change))) or "SITES" in str(raised.value)
 
 
+@pytest.mark.slow
 def test_the_process_says_it_and_exits_with_2() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "compose.gateway"],

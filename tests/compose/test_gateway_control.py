@@ -231,18 +231,21 @@ def test_a_client_that_goes_or_never_ends_its_line_disturbs_nobody(served: Path)
         assert json.loads(answers.readline())["id"] == 1
 
 
+@pytest.mark.slow
 def test_the_client_carries_lines_both_ways_until_its_input_ends(served: Path) -> None:
     done = control(served, asked='{"id": 1, "verb": "status"}\n{"id": 2, "verb": "status"}')
     assert [json.loads(line)["id"] for line in done.stdout.splitlines()] == [1, 2]
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.slow
 def test_the_client_asks_for_the_status_once(served: Path) -> None:
     done = control(served, "status")
     assert json.loads(done.stdout)["ok"] == {"backend": "tun"}
     assert done.returncode == 0
 
 
+@pytest.mark.slow
 def test_without_a_gateway_the_health_check_says_so_in_one_line(tmp_path: Path) -> None:
     done = control(tmp_path / "nowhere.sock", "status")
     assert done.returncode == 1
@@ -281,5 +284,6 @@ def test_the_client_does_not_wait_for_ever(tmp_path: Path, monkeypatch: pytest.M
         pump(tmp_path / "nowhere.sock", nothing.fileno(), 1)
 
 
+@pytest.mark.slow
 def test_the_client_knows_no_other_word(tmp_path: Path) -> None:
     assert control(tmp_path / "nowhere.sock", "melt").returncode == 2

@@ -14,6 +14,8 @@ from tests.compose.gateway_lab import DEADLINE_S, EDGE_ADDRESS, SITES, Lab, miss
 from tests.fastest import fastest
 from tests.required import lacking
 
+pytestmark = pytest.mark.slow
+
 AWS, GCP, AZURE = SITES
 
 ANSWER_ONCE = """
@@ -48,7 +50,6 @@ def median_ms(answers: list[tuple[int, float]]) -> float:
     return statistics.median(ms for _, ms in answers)
 
 
-@pytest.mark.slow
 def test_the_log_and_the_status_say_how_it_works(lab: Lab) -> None:
     status = lab.ask("status")
     assert status["backend"] in ("tun", "netem")
@@ -61,7 +62,6 @@ def test_the_log_and_the_status_say_how_it_works(lab: Lab) -> None:
 @pytest.mark.parametrize(
     ("source", "target", "round_trip_ms"), [(AWS, GCP, 50), (GCP, AZURE, 80), (AZURE, AWS, 80)]
 )
-@pytest.mark.slow
 def test_round_trips_between_clouds(lab: Lab, source: str, target: str, round_trip_ms: float) -> None:
     answers = lab.ping(source, target)
     assert [sequence for sequence, _ in answers] == list(range(20))
@@ -81,7 +81,6 @@ def test_every_packet_is_counted_on_its_link(lab: Lab) -> None:
             assert now["dwell_ms"] >= 40
 
 
-@pytest.mark.slow
 def test_a_loss_of_1_cuts_one_way_only_is_counted_and_heals(lab: Lab) -> None:
     before = lab.counts(AWS, GCP), lab.counts(GCP, AWS)
     lab.ask("shape", links=[[AWS, GCP]], how={"loss": 1.0})
@@ -98,7 +97,6 @@ def test_a_loss_of_1_cuts_one_way_only_is_counted_and_heals(lab: Lab) -> None:
     assert len(lab.ping(AWS, GCP, count=5)) == 5
 
 
-@pytest.mark.slow
 def test_delay_duplicates_and_corruption_are_real(lab: Lab) -> None:
     before = lab.counts(AWS, GCP)
     lab.ask("shape", links=[[AWS, GCP]], how={"delay_ms": 60})
@@ -128,7 +126,6 @@ def test_reordering_is_real(lab: Lab) -> None:
     assert lab.counts(AWS, GCP)["reordered"] > before["reordered"]
 
 
-@pytest.mark.slow
 def test_the_rate_is_held(lab: Lab) -> None:
     before = lab.counts(AWS, GCP)
     lab.ask("shape", links=[[AWS, GCP]], how={"rate_bytes_s": 7600})
@@ -156,7 +153,6 @@ def test_published_ports_are_no_way_past_the_delay(lab: Lab) -> None:
     server.kill()
 
 
-@pytest.mark.slow
 def test_with_the_process_stopped_nothing_crosses(lab: Lab) -> None:
     lab.signal_gateway(signal.SIGSTOP)
     try:
@@ -166,7 +162,6 @@ def test_with_the_process_stopped_nothing_crosses(lab: Lab) -> None:
     assert len(lab.ping(AWS, GCP, count=5)) == 5
 
 
-@pytest.mark.slow
 def test_killed_it_lets_nothing_cross_and_started_again_it_heals(lab: Lab) -> None:
     assert lab.gateway is not None
     lab.ask("shape", links=[[AWS, GCP]], how={"loss": 1.0})
@@ -180,7 +175,6 @@ def test_killed_it_lets_nothing_cross_and_started_again_it_heals(lab: Lab) -> No
     assert [len(text.splitlines()) for text in again] == [len(text.splitlines()) for text in rules]
 
 
-@pytest.mark.slow
 def test_told_to_end_it_ends_at_once_and_nothing_crosses(lab: Lab) -> None:
     assert lab.gateway is not None
     lab.signal_gateway(signal.SIGTERM)

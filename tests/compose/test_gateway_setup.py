@@ -13,6 +13,8 @@ from compose.gateway.commands import SetupError
 from compose.gateway.config import Published
 from tests.pretended import pretend
 
+pytestmark = pytest.mark.slow
+
 EDGE = setup.Leg("eth3", 1500, bytes(6))
 DELAYS_NS = {"cw-aws-gcp": 25_000_000, "cw-aws-azure": 40_500_000}
 

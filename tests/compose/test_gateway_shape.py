@@ -73,6 +73,7 @@ def test_another_seed_and_another_pair_draw_differently() -> None:
     assert here != fates(shaped({"loss": 0.5}, name="b->a"))
 
 
+@pytest.mark.slow
 @unhurried
 @given(hows, hows)
 def test_what_is_in_force_elsewhere_moves_no_draw_here(
@@ -112,6 +113,7 @@ def test_duplicates_come_as_often_as_asked(duplicate: float) -> None:
     assert abs(copies[2] / PACKETS - duplicate) < 0.05
 
 
+@pytest.mark.slow
 @unhurried
 @given(probabilities)
 def test_corruption_comes_as_often_as_asked(corrupt: float) -> None:

@@ -10,6 +10,8 @@ from compose import startup
 from compose.engine import Trouble
 from tests.pretended import pretend
 
+pytestmark = pytest.mark.slow
+
 # Each look at the containers takes this long on the test's clock.
 LOOK_S = 50
 

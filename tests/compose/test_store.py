@@ -19,6 +19,8 @@ from tests.compose.compose_lab import signing
 from tests.pretended import pretend
 from tests.required import lacking
 
+pytestmark = pytest.mark.slow
+
 # A conda client that creates the prefix after -p, with a MinIO that prints how it was installed.
 CREATES = """
 export PATH=/usr/bin:/bin

@@ -207,6 +207,7 @@ def test_refusals(code: grpc.StatusCode) -> None:
     run(body())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", UNPROVEN)
 def test_what_proves_nothing_is_unresolved(code: grpc.StatusCode) -> None:
     async def body() -> None:
@@ -222,6 +223,7 @@ def test_what_proves_nothing_is_unresolved(code: grpc.StatusCode) -> None:
     run(body())
 
 
+@pytest.mark.slow
 def test_a_timeout_is_unresolved_and_in_time() -> None:
     left_s = []
 
@@ -348,6 +350,7 @@ def test_a_dead_node_is_seen_to_be_dead_every_time_and_alive_as_soon_as_it_is() 
     run(body())
 
 
+@pytest.mark.slow
 def test_a_refusal_that_came_before_anybody_looked_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
     """As where the process got no turn for a while between asking for a connection and waiting for it."""
     dial = grpc.aio.insecure_channel
@@ -374,6 +377,7 @@ def test_a_refusal_that_came_before_anybody_looked_is_seen(monkeypatch: pytest.M
     run(body())
 
 
+@pytest.mark.slow
 def test_a_silent_node_costs_one_attempt() -> None:
     async def body() -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -401,6 +405,7 @@ def test_open_asks_until_a_leader_answers_even_if_pinned() -> None:
     run(body())
 
 
+@pytest.mark.slow
 def test_open_gives_up_at_its_deadline() -> None:
     async def body() -> None:
         async with serving(a=Script(NOT_LEADER)) as addresses:

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from crosswind.system.orchestrator import pages
 from crosswind.system.orchestrator.control_plane.job_requests import read_job
 from crosswind.system.orchestrator.control_plane.requests import _reading
@@ -40,6 +42,7 @@ def test_a_client_that_knows_no_pages_gets_all_items_or_the_limit():
     assert f"at most {MAX_MESSAGE_BYTES}" in _reading(ReadRequest(key="nine"))(machine, 1).details
 
 
+@pytest.mark.slow
 def test_a_job_whose_attempts_have_all_failed_fits_into_a_message():
     attempt = jobs_pb2.Attempt(state=jobs_pb2.ATTEMPT_FAILED, error="x" * limits.MAX_MESSAGE_CHARACTERS)
     task = jobs_pb2.Task(attempts=[attempt] * limits.MAX_ATTEMPTS)

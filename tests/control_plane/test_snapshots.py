@@ -101,6 +101,7 @@ def test_a_node_without_its_whole_snapshot_does_not_start(tmp_path: Path, damage
         open_wal(tmp_path)
 
 
+@pytest.mark.slow
 def test_no_bit_of_a_snapshot_s_header_may_change(tmp_path: Path) -> None:
     write_snapshot(tmp_path, Snapshot(5, 2, b"state"), cluster="c", node="n")
     path = tmp_path / "snapshot.jsonl"

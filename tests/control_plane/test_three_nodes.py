@@ -29,6 +29,8 @@ from crosswind.system.orchestrator.rpc import CHANNEL_OPTIONS, leader_hint
 from tests.control_plane.nodes import CLUSTER, NAMES, Nodes, wait_for, wait_for_async
 from tests.control_plane.test_events import check_against_document
 
+pytestmark = pytest.mark.slow
+
 _client_ids = count()
 OFFLINE_AFTER_S = 1.5
 
@@ -80,7 +82,6 @@ def follower(nodes: Nodes) -> str:
     return next(name for name in NAMES if name != nodes.leader())
 
 
-@pytest.mark.slow
 def test_commands_and_reads(three: Nodes) -> None:
     async def body() -> None:
         async with opened(three) as client:
@@ -189,7 +190,6 @@ def test_another_cluster_is_refused_everywhere(three: Nodes) -> None:
     asyncio.run(body())
 
 
-@pytest.mark.slow
 def test_sizes_are_bounded(three: Nodes) -> None:
     mib = 1024 * 1024
 
@@ -322,7 +322,6 @@ def workers_at(nodes: Nodes, name: str) -> dict[str, dict[str, Any]]:
     return {worker["id"]: worker for worker in json.loads(body)} if status == 200 else {}
 
 
-@pytest.mark.slow
 def test_workers_come_and_go(three: Nodes) -> None:
     leader = three.leader()
     other = follower(three)
@@ -358,7 +357,6 @@ def test_workers_come_and_go(three: Nodes) -> None:
     assert json.loads(answer) == {"leader": leader, "address": three.grpc[leader], "url": leader_url}
 
 
-@pytest.mark.slow
 def test_a_new_leader_knows_when_an_offline_worker_was_last_seen(three: Nodes) -> None:
     async def register(leader: str) -> None:
         async with stubs(three, leader) as stub:
@@ -381,7 +379,6 @@ def test_a_new_leader_knows_when_an_offline_worker_was_last_seen(three: Nodes) -
     assert abs(datetime.fromisoformat(worker["last_seen"]) - seen_before) < timedelta(seconds=0.3)
 
 
-@pytest.mark.slow
 def test_kill_9_of_the_leader_loses_nothing_and_forgets_no_worker(three: Nodes) -> None:
     async def before() -> None:
         async with opened(three) as client:
@@ -432,7 +429,6 @@ def test_event_logs_are_as_documented(three: Nodes) -> None:
             assert events[0]["pid"] > 0
 
 
-@pytest.mark.slow
 def test_a_command_that_cannot_commit_is_never_called_done_or_refused(three: Nodes) -> None:
     leader = three.leader()
     others = [name for name in NAMES if name != leader]

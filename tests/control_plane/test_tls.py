@@ -22,6 +22,8 @@ from crosswind.system.orchestrator.settings import SettingError
 from crosswind.system.orchestrator.tls import Role, Tls, connect, tls_from_env
 from tests.control_plane.nodes import CLUSTER, Nodes, create_certificates
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:

@@ -188,6 +188,7 @@ def test_a_peer_that_comes_back_is_heard_again() -> None:
     run(body())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("request_", "complaint"),
     [

@@ -132,6 +132,7 @@ threading.Event().wait()
 """
 
 
+@pytest.mark.slow
 def test_hundred_entries_survive_kill_9(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", CHILD, tmp_path], stdout=subprocess.PIPE, text=True
@@ -173,6 +174,7 @@ def test_writing_goes_on_after_a_torn_frame(tmp_path: Path) -> None:
     assert (tmp_path / "wal.jsonl").read_bytes() == image()
 
 
+@pytest.mark.slow
 def test_a_log_shorter_than_what_was_synced_is_refused(tmp_path: Path) -> None:
     whole = image()
     for cut in range(len(image(FRAMES[:4])), len(whole)):

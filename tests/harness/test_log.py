@@ -45,6 +45,7 @@ def in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_run_keeps_its_phases_faults_and_waits_beside_its_report(caplog):
     result = crosswind.run(
         "orchestrator", workload="register", nemesis="kill", cluster="simulator", seed=1, time_limit_s=8

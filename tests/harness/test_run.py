@@ -72,6 +72,7 @@ def undecided(checker: str, *, host_too_slow: bool) -> Verdict:
     return Verdict(checker, Validity.UNKNOWN, "undecided", evidence={"host_too_slow": host_too_slow})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("verdicts", "runs"),
     [

@@ -11,6 +11,8 @@ import pytest
 from crosswind.system.orchestrator.mapreduce import mapper, runs, uploads
 from tests.mapreduce.support import MemoryBucket, run_job
 
+pytestmark = pytest.mark.slow
+
 # Each line of the input is the expression of a pair. `repr` shows each value's type as well as its content.
 PROGRAM = """
 import array, collections, numpy

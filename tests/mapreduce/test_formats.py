@@ -16,6 +16,7 @@ def count_lines(data, **options):
     return run_job(MemoryBucket({"file": data}), "records", "s3://data/file", **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["UTF-16LE", "UTF-16BE", "UTF-32LE", "UTF-32BE"])
 @pytest.mark.parametrize("text", ["a\nb\na", "a", "привет\nмир\n", "\ufeff日本"])
 def test_a_wide_encoding_is_named(encoding, text):
@@ -59,6 +60,7 @@ def test_text_may_begin_like_bzip2():
     assert count_lines(b"BZh9 is text\n")[1] == [("BZh9 is text", 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress", [gzip.compress, bz2.compress])
 def test_a_file_is_decompressed_in_bounded_memory(compress):
     data = compress((b"x" * 99_999 + b"\n") * 200, 1)

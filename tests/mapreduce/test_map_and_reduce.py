@@ -40,6 +40,7 @@ def run(source, data, reducers=3, arguments=None):
     return sorted(json.loads(line) for line in output.getvalue().splitlines())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buffer_bytes", [2000, 30_000, mapper.BUFFER_BYTES])
 @pytest.mark.parametrize(
     "source",
@@ -55,6 +56,7 @@ def test_a_word_count_equals_a_plain_loop_however_often_it_spills(monkeypatch, s
     assert run(source, text.encode()) == sorted(map(list, Counter(text.split()).items()))
 
 
+@pytest.mark.slow
 def test_memory_stays_far_below_the_size_of_the_pairs(monkeypatch):
     """20 MB of values, all of one key, come from a few bytes of input."""
     monkeypatch.setattr(mapper, "BUFFER_BYTES", 1_000_000)

@@ -29,6 +29,7 @@ def run(tmp_path):
     return run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("parts", "expected"),
     [
@@ -78,6 +79,7 @@ def test_a_program_gives_the_right_values(run, parts, expected):
     assert job.warnings == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("parts", "expected"),
     [

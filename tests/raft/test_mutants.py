@@ -11,6 +11,8 @@ from tests.raft.play import perform
 from tests.raft.storm import Storm
 from tests.raft.test_plays import PLAYS
 
+pytestmark = pytest.mark.slow
+
 # The rules that may be found broken.
 FOUND_BY_STORMS: dict[str, set[str]] = {
     "VotesTwice": {"one vote", "election safety"},
@@ -33,7 +35,6 @@ SEEDS = 60
 
 
 @pytest.mark.parametrize("name", FOUND_BY_STORMS)
-@pytest.mark.slow
 def test_storms_find(name: str) -> None:
     for seed in range(SEEDS):
         try:

@@ -9,6 +9,8 @@ import pytest
 
 from tests.raft.play import perform
 
+pytestmark = pytest.mark.slow
+
 PLAYS = sorted((Path(__file__).parent / "plays").glob("*.txt"))
 
 

@@ -7,9 +7,10 @@ import pytest
 from tests.raft.judge import Judge
 from tests.raft.storm import Storm
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(("voters", "seeds"), [(1, range(15)), (3, range(90)), (5, range(25))])
-@pytest.mark.slow
 def test_safe_and_alive(voters: int, seeds: range) -> None:
     leaders = answers = duplicates = truncations = 0
     for seed in seeds:

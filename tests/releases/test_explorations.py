@@ -16,6 +16,8 @@ from crosswind.applications.results.result import Point
 from crosswind.harness.cli import main
 from tests.systems.compose.images import stand_in
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def stored(tmp_path):

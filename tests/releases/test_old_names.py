@@ -15,6 +15,8 @@ from crosswind.harness.cli import main
 from tests.releases.offered import lacking
 from tests.releases.promised import words
 
+pytestmark = pytest.mark.slow
+
 HISTORY = Path(__file__).parent.parent / "histories" / "register-valid.edn"
 # {a module: the extra that it imports}. The wheel is tested without the extras.
 NEEDS = {"checkers.compiler": "numba"}

@@ -29,6 +29,8 @@ from tests.control_plane.test_one_node import ELEMENTS, read_all
 from tests.object_stores import only_store
 from tests.scheduler.test_nodes import submit_one
 
+pytestmark = pytest.mark.slow
+
 RELEASES = ("e97c215", "6d11ad9")
 HUNT = "reports/hunts/20261226T084637Z-mydb-Forgets-s1"
 HUNT_OF_94CEC149 = "reports/hunts/20261228T072835Z-mydb-Forgets-s1"
@@ -127,7 +129,6 @@ def test_the_line_of_a_trial_repeats_it_into_a_file_with_the_same_fields(
     assert Point(**failed["point"]) == Point(**again["point"])
 
 
-@pytest.mark.slow
 def test_a_hunt_opens_whole_and_keeps_its_findings(stored, monkeypatch, capsys):
     monkeypatch.chdir(stored / "48d5406")
     options, outcomes = journal.read(Path(HUNT))
@@ -213,7 +214,6 @@ def test_a_simulated_run_takes_the_same_steps(stored, capsys):
     assert "same trace, verdict no" in capsys.readouterr().out
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_node_starts_on_old_data(stored, release):
     with Nodes(stored / release / "data", 1) as nodes:
@@ -221,7 +221,6 @@ def test_a_node_starts_on_old_data(stored, release):
         assert asyncio.run(submit_one(nodes)).index > len(ELEMENTS)
 
 
-@pytest.mark.slow
 def test_a_cluster_of_714a9a1c_keeps_its_jobs_and_finishes_the_last(stored):
     directory = stored / "714a9a1c/cluster"
     # With the default timeouts, a busy machine may never keep a leader.
@@ -245,7 +244,6 @@ def test_a_cluster_of_714a9a1c_keeps_its_jobs_and_finishes_the_last(stored):
         asyncio.run(start_and_check())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_generated_test_fails_until_the_bug_is_gone(stored, release, pytester):
     text = (stored / release / "test_generated.py").read_text()

@@ -11,6 +11,8 @@ from crosswind.reports.page.index import list_runs
 from tests.reports.page.test_html import Page
 from tests.reports.synthetic import build
 
+pytestmark = pytest.mark.slow
+
 HISTORIES = Path(__file__).parent.parent / "histories"
 
 
@@ -52,7 +54,6 @@ def test_the_report_of_the_newest_run_and_the_list_of_all(
     assert runs == {f"{newest.name}/report.html": "no", "": None}
 
 
-@pytest.mark.slow
 def test_plots(tmp_path: Path) -> None:
     run = build(tmp_path, how_many=200).path
     assert main(["plot", str(run), f"--into={tmp_path}", "--format=svg"]) == 0

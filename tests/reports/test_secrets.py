@@ -23,6 +23,7 @@ from crosswind.reports.secrets import Secrets, is_secret_field, known
 from crosswind.reports.stored.record import RunDirectory
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [
@@ -160,6 +161,7 @@ def test_ordinary_lines_stay():
     assert Secrets().hide(text) == text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [
@@ -205,6 +207,7 @@ def _forget_secrets():
     known.cache_clear()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cut", [words.shorten, words.compact, words.readable])
 def test_no_cut_leaves_a_part_of_a_secret(cut):
     for before in range(0, 520, 3):

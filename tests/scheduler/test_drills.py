@@ -14,6 +14,8 @@ from crosswind.system.orchestrator.jobs import client, dispatcher, limits
 from crosswind.system.orchestrator.pb import jobs_pb2 as pb
 from crosswind.system.orchestrator.worker import executor
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("seeds", [2, pytest.param(100, marks=pytest.mark.long)])
 def test_the_correct_code_passes(seeds):
@@ -43,7 +45,6 @@ def test_a_drill_finds_a_bug(kind, owner, name, bug, message, monkeypatch):
         drill_some_seeds()
 
 
-@pytest.mark.slow
 def test_a_sweep_reports_what_only_a_drill_reaches(monkeypatch):
     monkeypatch.setattr(limits, "MAX_ATTEMPTS", 19)
     assert probe(Campaign(workloads=("jobs",)).plan(4)).kinds == {"job-scheduler"}

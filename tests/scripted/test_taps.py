@@ -11,6 +11,8 @@ from crosswind.clusters.proxies.tapping import Tapping
 from crosswind.clusters.proxies.taps import KEPT, Tap, Trap
 from crosswind.clusters.user.traps import Traps
 
+pytestmark = pytest.mark.slow
+
 LINK = ("client", "db")
 GET = b"*2\r\n$3\r\nGET\r\n$5\r\nkey-%d\r\n"
 PROTOCOLS = [

@@ -19,11 +19,12 @@ from crosswind.harness.search.probe import probe
 from crosswind.harness.search.replay import PartedError, replay
 from crosswind.nemesis.schedule import draw
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 HASH_SEEDS = ("0", "1", "4711")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [50, pytest.param(500, marks=pytest.mark.long)])
 def test_seeds_have_the_same_traces_in_three_processes(seeds: int) -> None:
     """Sets and dictionaries of objects are in another order in each of them."""
@@ -48,14 +49,12 @@ def test_seeds_have_the_same_traces_in_three_processes(seeds: int) -> None:
 PLAN = Plan("register", ("partition", "kill"), 11, "simulator", time_limit_s=4.0, rate=10.0, concurrency=4)
 
 
-@pytest.mark.slow
 def test_a_recorded_run_takes_the_steps_of_one_that_is_not(tmp_path: Path) -> None:
     result = run_plan(PLAN, tmp_path)
     recorded = saved.of_run(result.directory)
     assert f"{probe(PLAN, tuning=recorded.tuning).trace_hash:016x}" == recorded.trace_hash
 
 
-@pytest.mark.slow
 def test_a_replay_takes_the_same_steps(tmp_path: Path) -> None:
     first = run_plan(PLAN, tmp_path).directory
     second = replay(first, tmp_path).directory
@@ -69,7 +68,6 @@ def test_a_replay_takes_the_same_steps(tmp_path: Path) -> None:
         assert (first / name).read_bytes() == (second / name).read_bytes(), name
 
 
-@pytest.mark.slow
 def test_a_replay_that_parts_says_where(tmp_path: Path) -> None:
     first = run_plan(PLAN, tmp_path).directory
     trace = (first / "nodes" / "trace.jsonl").read_text().splitlines()

@@ -23,6 +23,8 @@ from crosswind.system.orchestrator.raft.node import RaftNode, State
 from crosswind.system.orchestrator.raft.records import Recovered
 from crosswind.system.orchestrator.worker import agent
 
+pytestmark = pytest.mark.slow
+
 Method = Callable[..., Any]
 LATER_NS = 3_600_000_000_000
 

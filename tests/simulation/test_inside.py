@@ -26,6 +26,8 @@ from crosswind.system.orchestrator.raft.node import RaftNode, State
 from crosswind.system.orchestrator.raft.roles import Ballot
 from tests.checkers.raft.story import A, B, C
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("mutant", "kind", "workload"),
@@ -37,7 +39,6 @@ from tests.checkers.raft.story import A, B, C
         ("strict-vote", "vote-refused", "register"),
     ],
 )
-@pytest.mark.slow
 def test_a_node_is_asked_and_gives_itself_away(mutant: str, kind: str, workload: str) -> None:
     for seed in range(1, 20):
         plan = Plan(workload, ("swarm",), seed, "simulator", rate=8.0, concurrency=5)
@@ -192,7 +193,6 @@ def probed(
 
 
 @pytest.mark.parametrize("left_out", ["apply", "commit"])
-@pytest.mark.slow
 def test_who_tells_less_than_it_does_gives_itself_away(
     monkeypatch: pytest.MonkeyPatch, left_out: str
 ) -> None:
@@ -222,7 +222,6 @@ def says_everything_twice(self: Replica, done: Callable[[Any], None], outcome: A
         ("_answer", says_everything_twice, "answered-twice", False),
     ],
 )
-@pytest.mark.slow
 def test_every_request_is_answered_once(
     monkeypatch: pytest.MonkeyPatch, method: str, wrong: Any, kind: str, shell: bool
 ) -> None:
@@ -233,7 +232,6 @@ def test_every_request_is_answered_once(
     assert kind in probe(plan, tuning=tuned, to_the_end=True).kinds
 
 
-@pytest.mark.slow
 def test_a_run_in_which_time_stands_still_comes_to_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
     right = RaftNode.start_pre_vote
     times = count()
@@ -263,7 +261,6 @@ def test_an_endless_loop_comes_to_an_end(monkeypatch: pytest.MonkeyPatch, owner:
     assert any("stuck in a loop" in finding.message for finding in findings), findings
 
 
-@pytest.mark.slow
 def test_whoever_is_answered_or_cut_off_by_a_crash_no_longer_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     told: list[str] = []
     for method in ("asked", "answered"):

@@ -15,6 +15,8 @@ from crosswind.harness.search.sweep import Campaign, sweep
 from crosswind.system.orchestrator.mutants import MUTANTS, Mutant, Place, planted, resolve
 from crosswind.system.orchestrator.mutants.mutant import replaced
 
+pytestmark = pytest.mark.slow
+
 SOON = (
     *("vote-in-memory", "half-quorum", "local-reads", "figure-eight", "trusting-follower", "applied-again"),
     *("ack-before-fsync", "double-vote"),
@@ -29,7 +31,6 @@ def test_found_within_ten_seeds(mutant: str) -> None:
     assert tally.by_checker == {"invariants": 1}
 
 
-@pytest.mark.slow
 def test_own_last_index_is_found_by_the_invariants_within_ten_seeds() -> None:
     with processes(1) as (executor, at_a_time):
         tally = sweep(Campaign(seeds=10, mutant="own-last-index", count_all=True), executor, at_a_time)

@@ -20,6 +20,8 @@ from crosswind.system.orchestrator.control_plane import (
     wal,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def test_the_correct_code_passes():
     assert list(drill_violations(0, NODE_DRILLS)) == []

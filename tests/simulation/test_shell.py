@@ -150,6 +150,7 @@ def test_bugs_of_the_shell_show(place: Place, most: int) -> None:
 # Which clusters have it, and that a saved run says so.
 
 
+@pytest.mark.slow
 def test_a_swarm_with_faults_of_disks_or_kills_runs_the_shell() -> None:
     plans = [Plan("append", ("swarm",), seed, "simulator") for seed in range(1, 2 * SHELL_EVERY + 1)]
     shells = {plan.seed for plan in plans if simulation.tuning(plan).knobs.shell}
@@ -321,6 +322,7 @@ def test_an_exception_out_of_the_replica_ends_the_node() -> None:
     assert play(body).kinds() == ["node-died"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("share", "after_ms"), [(-0.5, 2 * 800 + 200), (0.0, 1000), (1.0, 800 / 2 + 200)])
 def test_timers_go_by_the_clock_of_their_node(share: float, after_ms: float) -> None:
     """One of 1 s, whose node's clock goes at another rate after 200 ms."""

@@ -26,6 +26,8 @@ from crosswind.harness.simulation import Tuning, tuning
 from crosswind.nemesis.nemesis import Step
 from crosswind.reports.stored.record import RecordError
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 
@@ -59,7 +61,6 @@ def shrunk(mutant: str) -> Shrunk:
 
 
 @pytest.mark.parametrize("mutant", ["figure-eight", "trusting-follower", "half-quorum"])
-@pytest.mark.slow
 def test_few_faults_are_left(mutant: str) -> None:
     was = failing(mutant)
     found = shrunk(mutant)
@@ -80,7 +81,6 @@ def test_the_violation_needs_each_fault_that_is_left() -> None:
         assert left.kinds[0] not in probe(left.plan, schedule=rest, tuning=left.tuning).kinds
 
 
-@pytest.mark.slow
 def test_what_is_left_is_found_again_from_its_text() -> None:
     left = shrunk("trusting-follower").saved
     text = json.dumps(left.to_json())
@@ -109,7 +109,6 @@ def test_a_regression_test_finds_the_bug_though_its_own_seed_no_longer_shows_it(
     assert not found_again(text, seeds=2).findings
 
 
-@pytest.mark.slow
 def test_a_run_without_a_violation_cannot_shrink() -> None:
     correct = replace(failing("figure-eight"), plan=plan_of(None, 1))
     with pytest.raises(CannotShrinkError, match="shows no violation"):
@@ -139,7 +138,6 @@ def test_no_time_leaves_the_schedule_as_it_was() -> None:
 # From a run directory, on the command line.
 
 
-@pytest.mark.slow
 def test_shrink_writes_a_run_and_a_test_that_fails_for_as_long_as_the_bug_is_there(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -188,7 +186,6 @@ def run(clean: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return Path(shutil.copytree(clean, tmp_path / "run"))
 
 
-@pytest.mark.slow
 def test_shrinking_a_run_without_a_violation_fails(run: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["shrink", str(run)]) == 1
     assert capsys.readouterr().err == (
@@ -197,7 +194,6 @@ def test_shrinking_a_run_without_a_violation_fails(run: Path, capsys: pytest.Cap
     assert not Path("reports").exists()
 
 
-@pytest.mark.slow
 def test_an_older_run_that_calls_the_simulator_sim_is_judged_and_replayed(run: Path) -> None:
     meta = json.loads((run / "run.json").read_text())
     meta["plan"]["cluster"] = "sim"
@@ -249,7 +245,6 @@ BAD: dict[str, tuple[Spoil, str]] = {
 
 @pytest.mark.parametrize("verb", ["shrink", "replay"])
 @pytest.mark.parametrize("what", BAD)
-@pytest.mark.slow
 def test_a_record_that_cannot_be_repeated(
     what: str, verb: str, run: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

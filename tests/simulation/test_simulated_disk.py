@@ -197,6 +197,7 @@ def sync_times_ms(**knobs: Any) -> list[float]:
     return sorted(took_ms)
 
 
+@pytest.mark.slow
 def test_syncs_take_their_time() -> None:
     usual_ms = sync_times_ms()
     assert 1.0 <= usual_ms[0] <= 1.1, "half of 2 ms at least"

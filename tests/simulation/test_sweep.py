@@ -99,6 +99,7 @@ def test_an_interrupted_sweep_tells_what_it_has_found(
     assert "--mutant=any-log" in said
 
 
+@pytest.mark.slow
 def test_json_is_one_object(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["sweep", "--seeds", "4", "--seed", "3", "--format", "json"]) == 0
     clean = as_json(capsys)
@@ -131,6 +132,7 @@ def test_all_counts_every_violation_and_keep_limits_run_directories(
     assert len(said["runs"]) == len(runs(tmp_path)) == 2
 
 
+@pytest.mark.slow
 def test_keep_0_saves_no_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["sweep", "--mutant", "half-quorum", "--keep", "0"]) == 1
     said = capsys.readouterr().out
@@ -150,6 +152,7 @@ def test_two_processes_count_what_one_does(mutant: str | None) -> None:
     assert bool(one.found) == (mutant is not None)
 
 
+@pytest.mark.slow
 def test_a_run_that_is_under_way_when_the_time_is_over_does_not_count() -> None:
     assert probe_all(Campaign(count_all=True), range(1, 10), until_s=time.time()) == []
 
@@ -166,12 +169,14 @@ misplaced = Mutant("U3", "misplaced", "", (), Place(NODE, "no_such_method", prin
 """
 
 
+@pytest.mark.slow
 def test_a_users_own_bug_is_planted_from_its_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "bugs.py").write_text(BUGS)
     assert main(["sweep", "--seeds", "10", "--keep", "0", "--mutant", "bugs.py:any_majority"]) == 1
     assert f"--mutant={tmp_path / 'bugs.py'}:any_majority" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_planted_bug_that_is_not_found_is_no_success(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -226,6 +231,7 @@ class Leftover:
             os._exit(1)  # or wait for ever
 
 
+@pytest.mark.slow
 def test_processes_do_not_finalize_what_another_has_left_behind() -> None:
     gc.disable()
     try:
@@ -236,6 +242,7 @@ def test_processes_do_not_finalize_what_another_has_left_behind() -> None:
         gc.enable()
 
 
+@pytest.mark.slow
 def test_seeds_take_turns_with_the_workloads_and_some_have_five_voters() -> None:
     campaign = Campaign()
     assert {campaign.plan(seed).nodes for seed in range(100)} == {3, 5}
@@ -257,6 +264,7 @@ def swept_seeds(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return seeds
 
 
+@pytest.mark.slow
 def test_every_seed_runs_once(swept_seeds: list[int]) -> None:
     tally = swept(Campaign(first=5, seeds=100))
     assert swept_seeds == list(range(5, 105))
@@ -292,6 +300,7 @@ class Late(Executor):
         self._waiting.clear()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("swept_seeds")
 def test_tasks_in_flight_when_a_violation_is_found_count_too() -> None:
     late = Late()
@@ -364,6 +373,7 @@ def test_bad_input_is_one_line(
     assert not (tmp_path / "reports").exists()
 
 
+@pytest.mark.slow
 def test_a_workload_that_was_asked_for_must_have_run(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["sweep", "--seeds=1", "--workload=append", "--workload=register"]) == 3
     assert "no run of append could have shown a violation" in capsys.readouterr().out

@@ -11,6 +11,8 @@ from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.system.orchestrator.control_plane.registry import Registry
 from tests.checkers.build import fault, history, ops
 
+pytestmark = pytest.mark.slow
+
 STOP_S = 6
 END_S = 46
 

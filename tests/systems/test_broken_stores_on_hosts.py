@@ -1,6 +1,6 @@
 """The table of broken stores, with each node on a host. There no store gets around a fault.
 
-`.ci/run wheel unprivileged` runs it as an ordinary user.
+`.ci/run wheel` runs it as an ordinary user.
 """
 
 import pytest

@@ -29,6 +29,7 @@ def check(workload, first_key=0, facts=(), **methods):
     return rig.calls()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "method", "empty", "old"),
     [
@@ -53,6 +54,7 @@ def test_each_workload_tells_old_data_from_none(workload, method, empty, old):
         check(workload, **answering(old))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "method", "harmless", "old"),
     [
@@ -133,6 +135,7 @@ def test_a_client_may_need_a_first_write(monkeypatch):
     assert check("set", members=lambda _: {}["set"]) == []
 
 
+@pytest.mark.slow
 def test_a_node_that_still_loads_its_data_is_asked_again():
     refusals = [Fail("loading")]
 

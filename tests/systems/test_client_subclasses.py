@@ -9,6 +9,7 @@ from crosswind.system import nats, redis, zookeeper
 from tests.systems.test_system_clients import PROTOCOLS, client_of, serving
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "method", "answer", "expected"),
     [

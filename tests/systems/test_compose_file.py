@@ -27,6 +27,7 @@ pytestmark = [pytest.mark.docker(images=False), pytest.mark.usefixtures("etcd_im
 HERE = Path(__file__).parent / "compose"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("system", "nemeses", "seed", "expected"),
     [("Etcd", ("partition", "kill"), 28, Validity.YES), ("Serializable", ("partition",), 1, Validity.NO)],

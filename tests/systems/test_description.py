@@ -46,6 +46,7 @@ def test_the_base_class_declares_every_name_and_defines_none():
     assert [name for name in dir(system()) if not name.startswith("_")] == []
 
 
+@pytest.mark.slow
 def test_only_the_description_probes_a_system():
     probe = re.compile(r"(?:getattr|hasattr)\(\s*([^,]+),")
     of_a_user = re.compile(r"(?<![a-z])(system|parts?|source|described|description|said)\b")

@@ -19,6 +19,8 @@ from crosswind.system.loading import word_of
 from tests.required import lacking
 from tests.suffering import suffer
 
+pytestmark = pytest.mark.slow
+
 
 def switch(name: str) -> Fault:
     """Return a fault that is in force as long as there is a file."""

@@ -23,6 +23,8 @@ from crosswind.system.program import Program
 from tests.checkers.runs.test_progress import TAKEN_OVER, run
 from tests.systems.stores import described as stores
 
+pytestmark = pytest.mark.slow
+
 
 def primary_and_standbys(lag):
     """Return a set whose real nodes elect the primary. A new primary lacks the last `lag` elements of the old one."""
@@ -160,7 +162,6 @@ def test_warnings_fit_the_outcome():
     assert warnings({1: "n1"}, Validity.NO) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("lag", "valid"), [(3, Validity.NO), (0, Validity.YES)])
 def test_one_drawn_partition_finds_a_loss_at_the_failover(lag, valid, tmp_path):
     result = run_plan(
@@ -175,7 +176,6 @@ def test_one_drawn_partition_finds_a_loss_at_the_failover(lag, valid, tmp_path):
     assert ("failover to node-" in page, "no failover happened" in page) == (bool(lag), False)
 
 
-@pytest.mark.slow
 def test_a_stored_schedule_may_spare_the_leader_and_its_pass_says_so(tmp_path):
     step = {"number": 0, "nemesis": "partition", "target": "isolate-random", "options": {"pick": 0.9}}
     file = tmp_path / "schedule.json"

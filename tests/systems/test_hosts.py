@@ -211,6 +211,7 @@ def test_a_connection_that_is_opened_while_its_server_starts_does_not_pass_the_r
         assert ("GET /early" in app.output("web")) == any("early" in it.label for it in app.exchanges())
 
 
+@pytest.mark.gate
 @pytest.mark.slow
 def test_a_script_hits_exchanges_and_packets(hosts):
     web = crosswind.Program("{python} -m http.server 80", port=80)

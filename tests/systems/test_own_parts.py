@@ -192,6 +192,7 @@ class Greedy:
     def inject(self, cluster): ...
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("attributes", "arguments", "said"),
     [
@@ -220,6 +221,7 @@ def test_mistakes_that_a_plan_refuses(attributes, arguments, said):
     assert "\n" not in str(refusal.value)
 
 
+@pytest.mark.slow
 def test_values_stay_single_arguments():
     directory = Path("/a b/'c'; {name} $(d)")
     db = Node("db", directory, {"sql": Address("1.1.1.1:5")}, {"sql": Address("2.2.2.2:5")}, role="db")

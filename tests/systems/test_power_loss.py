@@ -32,6 +32,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("appendfsync", "loses"), [("always", False), ("everysec", True)])
 def test_redis(appendfsync: str, loses: bool, tmp_path: Path) -> None:
     if shutil.which("redis-server") is None:

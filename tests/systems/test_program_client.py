@@ -37,6 +37,8 @@ from tests.systems import client_program, lock_program
 from tests.systems.shaped_store import Sound
 from tests.systems.test_shaped_store import run
 
+pytestmark = pytest.mark.slow
+
 NODE = crosswind.Node("a", Path(), {}, {})
 COMMAND = [sys.executable, "-I", "-S", client_program.__file__]
 EXAMPLES = Path(__file__).parents[2] / "examples/clients"
@@ -205,7 +207,6 @@ class Forgetful(Dying):
         return super().start(node, nodes)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("store", "validity"), [(Dying, Validity.YES), (Forgetful, Validity.NO)])
 def test_deaths_are_unknown_outcomes_that_excuse_no_loss(store, validity, tmp_path):
     saved = run(store, "append", tmp_path, [2], concurrency=2)

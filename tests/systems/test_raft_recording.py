@@ -67,7 +67,7 @@ def test_an_unclear_mapping_ends_the_start():
         crosswind.run(elections.Unclear, nemesis="none")
 
 
-@pytest.mark.long
+@pytest.mark.smoke
 def test_a_leader_without_votes_is_found():
     with pytest.raises(AssertionError, match=r"FAIL .*majority"):
         crosswind.run(elections.SelfElected, nemesis="none", time_limit_s=3)

@@ -19,6 +19,8 @@ from crosswind.system.loading import word_of
 from tests.required import lacking
 from tests.systems.stores.described import Quorum
 
+pytestmark = pytest.mark.slow
+
 # {scenario: a bug of the orchestrator that it shows}, for what the tutorial's store does not have: snapshots, a cache
 # of entries, and reads that bypass the log.
 MUTANTS = {

@@ -80,6 +80,7 @@ def test_a_fault_without_effect_is_never_green(store: None, monkeypatch: pytest.
         crosswind.run(Untouched, time_limit_s=3, rate=40, seed=1)
 
 
+@pytest.mark.slow
 def test_only_faults_with_commands_are_offered() -> None:
     for options, said in (
         ({"nemesis": "partition"}, "supported: none, pause, kill"),
@@ -97,6 +98,7 @@ class Slow:
     }
 
 
+@pytest.mark.slow
 def test_a_fault_that_nobody_waits_for_is_shown_and_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -130,6 +132,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_a_fault_ends_with_the_harness(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", HARNESS_THAT_IS_KILLED],
@@ -145,6 +148,7 @@ def test_a_fault_ends_with_the_harness(tmp_path: Path) -> None:
         time.sleep(0.02)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("undo", "code", "ends"),
     [
@@ -184,6 +188,7 @@ def test_a_fault_that_stays_fails_the_run_and_no_command_is_saved(store, monkeyp
     assert not [file for file in saved if b"swordfish" in file.read_bytes()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["{name}", "'{name}'", '"{name}"', "{name!r}", '"$(printf %s {name})"'])
 def test_names_stay_text_in_commands(place):
     for name in ("a", "node  1", "a; echo b", "$(echo b)", 'it\'s "x" \\', "[::1]"):
@@ -191,6 +196,7 @@ def test_names_stay_text_in_commands(place):
         assert subprocess.check_output(["sh", "-c", command], text=True) == name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "peeks", "after"),
     [([0, 7], True, [0, 7]), ([0, 7], False, [7, 0]), ([], True, [1]), ([], False, [1])],

@@ -110,6 +110,7 @@ def client_of(system, reply):
         yield client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("system", PROTOCOLS)
 def test_a_lost_reply_is_uncertain_and_the_request_is_sent_once(system):
     requests = []
@@ -144,6 +145,7 @@ def test_a_dead_node_is_a_connection_error(system):
         system.Client(node, [node])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "answer", "outcome"),
     [
@@ -163,6 +165,7 @@ def test_an_error_is_never_a_success(system, answer, outcome):
         client.write("k", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("operation", "argument", "at", "code", "outcome"),
     [

@@ -105,12 +105,14 @@ def test_a_mistake_in_the_file_shows_before_any_fault(
         crosswind.run(system, nemesis="partition")
 
 
+@pytest.mark.slow
 def test_importing_crosswind_imports_nothing_else() -> None:
     shown = "import sys, crosswind; print([name for name in sys.modules if name.startswith('crosswind.')])"
     done = subprocess.run([sys.executable, "-c", shown], capture_output=True, text=True, check=True)
     assert done.stdout == "['crosswind._moved']\n"
 
 
+@pytest.mark.slow
 def test_all_that_is_missing_is_named_at_once() -> None:
     with pytest.raises(
         PlanError, match=r"not installed: no-server, no-sentinel; to install: apt-get install none$"
@@ -118,6 +120,7 @@ def test_all_that_is_missing_is_named_at_once() -> None:
         crosswind.run(Uninstalled)
 
 
+@pytest.mark.slow
 def test_what_is_not_supported_is_refused_in_one_line() -> None:
     Path("empty.py").write_text("")
     for options, said in (

@@ -16,6 +16,8 @@ from crosswind.system.orchestrator.worker.config import from_environment
 from crosswind.system.orchestrator.worker.registry import Registry
 from tests.worker.support import ControlPlaneNode, control_plane, environment, free_address, until
 
+pytestmark = pytest.mark.slow
+
 WORKER = "worker-aws-1"
 
 
@@ -102,7 +104,6 @@ def test_followers_that_send_it_in_a_circle_are_asked_again_later() -> None:
 
 
 @pytest.mark.parametrize("old_leader_says", ["redirect", "nothing", "connection refused"])
-@pytest.mark.slow
 def test_a_new_leader_hears_of_the_worker_within_the_heartbeat_that_failed(old_leader_says: str) -> None:
     async def scenario() -> None:
         async with control_plane(2) as [old, new]:
@@ -148,7 +149,6 @@ def test_heartbeats_as_often_as_the_leader_asks() -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.slow
 def test_a_reason_is_logged_once_and_not_at_every_try(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with control_plane(1) as [follower]:

@@ -9,8 +9,12 @@ import sys
 from datetime import datetime
 from typing import Any
 
+import pytest
+
 from crosswind.system.orchestrator.logs import JsonFormatter
 from tests.worker.support import REPOSITORY
+
+pytestmark = pytest.mark.slow
 
 
 def _line(record: logging.LogRecord, **context: object) -> dict[str, Any]:

@@ -30,6 +30,7 @@ def key() -> str:
     return f"tests/{uuid4()}"
 
 
+@pytest.mark.slow
 def test_what_was_put_is_got(s3_server: str, key: str) -> None:
     async def scenario() -> None:
         store = ObjectStore(s3_server)
@@ -57,6 +58,7 @@ def test_a_large_object_is_streamed(s3_server: str, key: str) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_a_put_if_absent_writes_once(s3_server: str, key: str) -> None:
     async def scenario() -> None:
         store = ObjectStore(s3_server)
@@ -68,6 +70,7 @@ def test_a_put_if_absent_writes_once(s3_server: str, key: str) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_a_put_if_match_replaces_only_what_it_names(s3_server: str, key: str) -> None:
     async def scenario() -> None:
         store = ObjectStore(s3_server)
@@ -80,6 +83,7 @@ def test_a_put_if_match_replaces_only_what_it_names(s3_server: str, key: str) ->
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_a_missing_object_or_bucket_is_named(s3_server: str, key: str) -> None:
     async def scenario() -> None:
         store = ObjectStore(s3_server)
@@ -119,11 +123,13 @@ def _failing(*statuses: int) -> Answer:
     return answer
 
 
+@pytest.mark.slow
 def test_a_store_that_is_not_there_is_unavailable() -> None:
     with pytest.raises(StoreUnavailable, match="cannot get s3://b/k: Could not connect"):
         asyncio.run(ObjectStore(f"http://{free_address()}").get("b", "k"))
 
 
+@pytest.mark.slow
 def test_a_broken_stream_is_unavailable() -> None:
     async def half(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse(headers={"ETag": '"e"', "Content-Length": "10"})
@@ -166,6 +172,7 @@ def test_refusals_are_told_apart_and_never_asked_for_twice(status: int, expected
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_a_body_that_is_not_what_was_put_reaches_whoever_judges_it() -> None:
     async def torn(_: web.Request) -> web.Response:
         return web.Response(body=b"half", headers={"ETag": '"e"', "x-amz-checksum-crc32": "AAAAAA=="})
@@ -192,6 +199,7 @@ def test_warming_up_makes_the_client_and_tells_no_troubles(monkeypatch: pytest.M
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_the_bucket_is_in_the_path_and_not_in_the_host_name() -> None:
     asked: list[tuple[str, str]] = []
 
@@ -210,6 +218,7 @@ def test_the_bucket_is_in_the_path_and_not_in_the_host_name() -> None:
     assert path == "/bucket/key"
 
 
+@pytest.mark.slow
 def test_without_credentials_the_store_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     with pytest.raises(StoreError, match="credentials"):

@@ -159,6 +159,7 @@ def test_what_cannot_be_run_is_refused_and_says_what_can() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("aws_credentials")
 def test_a_store_that_is_not_there_makes_the_task_unavailable() -> None:
     async def scenario() -> None:

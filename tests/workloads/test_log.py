@@ -13,6 +13,8 @@ from crosswind.workloads.log import Logs
 from tests.systems.stores.broker import Broker, InGroup, Plain, Transactional
 from tests.workloads.rig import run
 
+pytestmark = pytest.mark.slow
+
 EXACTLY = "exactly-once"
 AT_LEAST = "at-least-once"
 AT_MOST = "at-most-once"
@@ -118,7 +120,6 @@ class Dealer(Broker):
         self.due_s |= dict.fromkeys(self.dealt[who], float("inf"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("again_s", "anomalies"), [(2.5, set()), (float("inf"), {"group-skipped"})])
 def test_the_drain_waits_for_what_competing_consumers_have_abandoned(again_s, anomalies):
     history = history_of(InGroup, Dealer(again_s), lost=0.05, delivery=AT_LEAST, competing_consumers=True)

@@ -10,6 +10,8 @@ from crosswind.workloads.answers import ShapeError
 from crosswind.workloads.rw_register import RegisterTransactions
 from tests.workloads.rig import run
 
+pytestmark = pytest.mark.slow
+
 
 def store(validated):
     """Return a client that works on a snapshot, and commits unless a key of these micro-operations has changed."""

@@ -53,6 +53,7 @@ def drive(workload: Objects, seed: int, count: int, concurrency: int = 1) -> lis
     return done
 
 
+@pytest.mark.slow
 def test_one_seed_and_the_same_answers_one_load() -> None:
     assert drive(Objects(), 7, 300, 5) == drive(Objects(), 7, 300, 5)
     assert drive(Objects(), 7, 300, 5) != drive(Objects(), 8, 300, 5)
@@ -65,6 +66,7 @@ def test_a_decent_share_of_conditional_puts_succeed_and_some_fail(concurrency: i
     assert 0.2 < kinds["ok"] / kinds.total() < 0.95
 
 
+@pytest.mark.slow
 def test_unique_bodies_of_many_sizes_and_several_objects_that_retire() -> None:
     workload = Objects()
     done = drive(workload, 7, 2000)

@@ -18,6 +18,7 @@ API = 'roles.api = { port = 18000, run = "serve" }\n'
 GOOD = DB + API + 'commands.pay = "curl $URL"\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "arguments", "said"),
     [

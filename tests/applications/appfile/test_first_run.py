@@ -103,6 +103,7 @@ def test_the_django_template_names_the_projects_package(tmp_path):
     assert "celery -A shop worker" in read(tmp_path / "app.toml").services["worker"].run
 
 
+@pytest.mark.slow
 def test_a_slow_step_is_named_and_then_its_last_line(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(startup, "_SLOW_S", 0.0)
     monkeypatch.setattr(startup, "_VERY_SLOW_S", 0.1)
@@ -155,6 +156,7 @@ def test_check_lists_the_requests_of_both_ports_and_tries_nothing(tmp_path):
     assert not (tmp_path / "reports").exists()
 
 
+@pytest.mark.gate
 @pytest.mark.slow
 def test_a_bug_behind_a_second_port_is_found(tmp_path):
     arguments = "--faults=lose-reply -x 'POST /clients' -- curl -fsS -X POST localhost:18042/clients"

@@ -84,6 +84,7 @@ def test_a_job_may_read_for_a_while_before_it_writes(recorded_letters):
     assert recorded_letters(Shop(reads_s=[0.8, 1.1, 1.4, 1.7], writes_s=[2.0])) == 1
 
 
+@pytest.mark.slow
 def test_the_wait_for_a_job_that_goes_on_has_a_limit(recorded_letters):
     shop = Shop(writes_s=[0.6 + 0.3 * step for step in range(50)])
     recorded_letters(shop)

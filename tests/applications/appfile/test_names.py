@@ -43,6 +43,7 @@ def test_no_request_takes_over_the_previous_name_of_another():
     assert set(singles(cases)) == {"POST /api/admin", "POST /api/* #2"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("route", "exit_code"), [("/*/token", 0), ("/oauth2/token", 0), ("/*/other", 1)])
 @pytest.mark.parametrize("where", ["only", "entry", "known", "known with its entry"])
 def test_a_stored_name_still_accepts_its_finding(where, route, exit_code, tmp_path):

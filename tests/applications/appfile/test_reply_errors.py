@@ -9,6 +9,8 @@ import pytest
 from crosswind.applications.appfile.replay import Request, replay
 from crosswind.applications.judgement.actions import Answer
 
+pytestmark = pytest.mark.slow
+
 GRAPHQL_ERROR = '{"data": null, "errors": [{"message": "no"}]}'
 RPC_ERROR = '{"jsonrpc": "2.0", "id": 1, "error": {"code": -32000}}'
 RPC_RESULT = '{"jsonrpc": "2.0", "id": 1, "result": 7}'

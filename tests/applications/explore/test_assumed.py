@@ -84,6 +84,7 @@ def test_a_refuted_kind_gets_more_time_and_its_rest_is_a_gap(monkeypatch):
     assert "but lose-reply api -> db: GET #41 did not" in result.gaps[0]
 
 
+@pytest.mark.slow
 def test_a_crash_that_a_job_sees_at_its_end_is_raised():
     class Runner:
         def close(self):

@@ -152,6 +152,7 @@ class Ticking(Simulated):
         return report
 
 
+@pytest.mark.slow
 def test_a_step_does_not_wait_for_timers_that_never_rest():
     gate = Ticking([[("a", False), ("a", True)], [("a", True)]])
     trace = Trace()

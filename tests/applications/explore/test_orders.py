@@ -120,6 +120,7 @@ def orders_of(left, most, order=""):
             yield from orders_of(left, rest, order + STARTED[actor])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
 def test_every_order_within_the_bound_is_tried_once_and_the_account_adds_up(seed):
     rng = Random(seed)
@@ -139,6 +140,7 @@ def test_every_order_within_the_bound_is_tried_once_and_the_account_adds_up(seed
     assert (account.complete, account.count(ORDERS).tried) == (False, len(some))
 
 
+@pytest.mark.slow
 def test_equal_functions_halve_the_orders_and_the_account_says_so():
     program = [(0, False), (0, True), (1, True)]
     every, _, _ = search([program] * 2, 2)

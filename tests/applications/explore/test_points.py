@@ -5,6 +5,8 @@ from dataclasses import replace
 from itertools import product
 from random import Random
 
+import pytest
+
 from crosswind.applications.explore.faults.points import AT_SIDES, Selection
 from crosswind.applications.explore.faults.recovery import added_by_recovery
 from crosswind.applications.explore.faults.series import name_of
@@ -48,6 +50,7 @@ def points_in(run, faults):
     }
 
 
+@pytest.mark.slow
 def test_the_numbers_add_up_whatever_is_filtered():
     completeness = Counter()
     for rng in map(Random, range(300)):
@@ -76,6 +79,7 @@ def test_the_numbers_add_up_whatever_is_filtered():
     assert min(completeness[True], completeness[False]) > 30
 
 
+@pytest.mark.slow
 def test_every_second_fault_has_an_entry():
     first = Point("lose-reply", "worker", "db", "EVAL -> empty")
     tried = Counter()

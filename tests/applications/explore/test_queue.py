@@ -53,6 +53,7 @@ def drained(rounds, seed, grouped=()):
     return taken
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_each_trial_comes_once_in_its_round_and_the_seed_orders_only_later_rounds(seed):
     draw = Random(seed)
@@ -123,6 +124,7 @@ def test_the_first_round_switches_between_two_locks_unless_both_take_them_in_one
     assert "A:1 B:1" not in first_round([transfer, transfer], [0, 0])[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_the_first_round_of_a_race_switches_between_the_read_and_the_write(seed):
     draw = Random(seed)

@@ -47,6 +47,7 @@ def output_of(result, name, folder):
     return str(formats[name](for_ci(result)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("output", ["terminal", "screen", "page", "json", "junit", "summary", "annotations"])
 def test_a_difference_of_a_later_trial_is_shown(output, tmp_path):
     result = explored(double_order(), double_order_and_payment())
@@ -60,6 +61,7 @@ def test_a_difference_of_a_later_trial_has_its_row_and_its_trial():
     assert re.search(rf"{DOUBLE_PAYMENT}\n +found +insert amount=40.*\n +expected .*\n +trial +1:", printed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("output", ["terminal", "screen", "page", "json", "junit", "summary"])
 @pytest.mark.parametrize("how", ["accept", "known"])
 def test_a_difference_that_is_accepted_is_shown(how, output, tmp_path):

@@ -169,6 +169,7 @@ def drawn_trial(draw, rename):
     return Written(once, twice, (first, second), end).under_fault(a, name=rename("remove"))
 
 
+@pytest.mark.slow
 def test_other_words_change_only_the_group_of_a_difference(file):
     regrouped = 0
     for seed in range(200):

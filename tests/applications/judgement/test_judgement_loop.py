@@ -93,6 +93,7 @@ def test_a_rare_failure_needs_forty_controls():
     assert conclusion.note == "came back in 3 of 15 runs, and in none of 40 controls"
 
 
+@pytest.mark.slow
 def test_a_failure_in_the_work_that_never_comes_back_is_neither_confirmed_nor_a_pass():
     conclusion = Poll(votes(1), *[votes(2)] * 99).settle()
     assert conclusion.first.run.finding
@@ -150,6 +151,7 @@ def test_a_timer_that_fires_equally_often_in_equally_long_controls_is_no_finding
     assert (finding and finding.parts[0].columns) == columns
 
 
+@pytest.mark.slow
 def test_the_budget_ends_a_trial_whose_controls_keep_differing():
     numbers = count()
 

@@ -90,6 +90,7 @@ def test_a_job_that_is_slower_than_the_first_is_still_awaited():
     assert not poll.counts()[do.Idle]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_mended", [False, True], ids=["bug", "twin"])
 def test_a_new_difference_gets_the_whole_wait_although_its_jobs_have_finished(is_mended):
     class Mending(Later):
@@ -99,6 +100,7 @@ def test_a_new_difference_gets_the_whole_wait_although_its_jobs_have_finished(is
     assert bool(Mending(votes(1)).settle().first.run.finding) is not is_mended
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("total", [1, 2], ids=["bug", "twin"])
 def test_a_task_of_the_start_in_the_first_run_is_neither_probed_nor_awaited_again(total):
     class Starting(Later):
@@ -111,6 +113,7 @@ def test_a_task_of_the_start_in_the_first_run_is_neither_probed_nor_awaited_agai
     assert not poll.session.model.cases["vote+vote"].waits.gap_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stage", "is_probed"), [("running", False), ("new", True), ("done", True)])
 def test_a_late_row_is_probed_for_a_buffer_unless_a_job_was_running(stage, is_probed):
     class Indexing(Later):

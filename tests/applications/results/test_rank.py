@@ -218,6 +218,7 @@ def noisy(*findings):
     return result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("width", [60, 80, 120])
 def test_many_notes_fit_one_screen_and_the_full_summary_has_them_all(width):
     result = noisy(error_reply(), half_done(), lost_data())
@@ -244,6 +245,7 @@ def test_a_chinese_character_takes_two_columns():
     assert wrapped("name=一二三四 city=五六七八", 20) == ["name=一二三四", "  city=五六七八"]
 
 
+@pytest.mark.slow
 def test_a_wrapped_command_still_has_its_arguments():
     arguments = ["POST /orders/*+POST /orders/*/cancel", "--seed=1", "it's  long", "--", "sh", "e2e.sh"]
     lines = wrapped("    Repeat: " + shlex.join(["printf", "%s\\n", *arguments]), 50)

@@ -105,6 +105,7 @@ def outcome(function, *arguments, **options):
         return str(error)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "save"), [(edn, saved), (json.dumps, saved), (ours, saved), (json.dumps, saved_as_array)]
 )

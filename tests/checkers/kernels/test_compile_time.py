@@ -84,6 +84,7 @@ def compiled_anew(numbers: int) -> int:
     return total
 
 
+@pytest.mark.slow
 def test_a_budget_outlasts_whatever_is_compiled_meanwhile() -> None:
     limits = Limits.of(0.025)
     before_s = COMPILING.spent_s()
@@ -96,6 +97,7 @@ def test_a_budget_outlasts_whatever_is_compiled_meanwhile() -> None:
     assert limits.left_s() == pytest.approx(limits.ends_s + spent_s - now_s, abs=0.02)
 
 
+@pytest.mark.slow
 def test_loading_what_was_compiled_before_costs_no_budget() -> None:
     first: Any = compiler.compiled(compiled_anew, {"cache": True})
     second: Any = compiler.compiled(compiled_anew, {"cache": True})

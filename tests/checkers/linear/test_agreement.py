@@ -69,6 +69,7 @@ def test_zones_agree_with_brute_force_on_chains() -> None:
     assert min(seen.values()) > 1000
 
 
+@pytest.mark.slow
 def test_zones_and_search_agree_on_many_operations() -> None:
     seen = {Validity.YES: 0, Validity.NO: 0}
     for seed in range(24):
@@ -84,6 +85,7 @@ def test_zones_and_search_agree_on_many_operations() -> None:
     assert min(seen.values()) >= 3, seen
 
 
+@pytest.mark.slow
 def test_the_compiled_search_agrees_with_the_plain_one() -> None:
     """On histories long enough for slots, marks and crashed operations to be used again and again."""
     model = CAS_REGISTER

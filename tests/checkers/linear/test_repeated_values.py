@@ -33,6 +33,7 @@ def agrees(model: Model, operations: list[Operation], decision: Decision | None)
     return valid
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "way"), [("queue", search_fifo), ("stack", search_lifo)])
 def test_the_search_from_element_to_element_agrees_with_brute_force(name: str, way: Way) -> None:
     rng = random.Random(name)
@@ -57,6 +58,7 @@ def test_a_search_in_another_order_agrees_with_brute_force(name: str) -> None:
     assert min(said.values()) >= 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["stack", "kv", "set"])
 def test_a_valid_history_is_found_valid_in_whatever_order_it_is_searched(name: str) -> None:
     rng = random.Random(name)

@@ -17,6 +17,7 @@ from tests.checkers.raft.wiretap import first_alarm, verdicts_of
 SEEDS = range(150)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)], ids=len)
 def test_the_correct_code_is_never_blamed(seeds):
     for seed in seeds:

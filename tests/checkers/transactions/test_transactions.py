@@ -45,6 +45,7 @@ def registers(history_: History, consistency: str = "strict-serializable", **opt
     return transactions(history_, "rw-register", consistency, **options)
 
 
+@pytest.mark.slow
 def test_every_verdict_agrees_with_the_oracle() -> None:
     """`python -m tests.checkers.transactions.transaction_oracle 100000` compares more histories."""
     unknown = 0

@@ -152,6 +152,7 @@ def test_an_engine_that_has_locked_itself_up_is_told_from_one_that_refuses() -> 
         raise requests.ReadTimeout("HTTPConnectionPool: Read timed out.")
 
 
+@pytest.mark.slow
 def test_compose_is_not_waited_for_without_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend(tmp_path, "docker", "exec sleep 1000")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)

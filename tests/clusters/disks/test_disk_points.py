@@ -16,6 +16,8 @@ from crosswind.clusters.disks.of_nodes import Disks
 from crosswind.clusters.errors import ClusterError
 from tests.clusters.disks.test_disks import mount
 
+pytestmark = pytest.mark.slow
+
 REPLACE = """
 f = os.open('new', os.O_CREAT | os.O_RDWR); os.write(f, b'a'); os.fsync(f)
 os.write(f, b'b'); os.rename('new', 'old')

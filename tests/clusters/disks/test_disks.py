@@ -30,6 +30,8 @@ from crosswind.clusters.disks.tree import Lost
 from crosswind.clusters.errors import ClusterError
 from tests.required import lacking
 
+pytestmark = pytest.mark.slow
+
 PAGE_BYTES = 4096
 NAMES = [f"{folder}{name}" for folder in ("", "d/", "e/", "d/f/") for name in "abc"] + ["d", "e", "d/f"]
 # Appends numbered lines and says so on stdout, after a sync or without one.
@@ -263,7 +265,6 @@ def test_a_power_failure_leaves_what_was_synced(seed: int, disk: Disk, folder: P
                 assert contents(folder) == {each: now[each].now for each in sorted(now)}, f"after step {step}"
 
 
-@pytest.mark.slow
 def test_it_keeps_what_a_real_ext4_keeps() -> None:
     script = Path(__file__).parents[3] / "scripts/compare_with_ext4.py"
     done = subprocess.run(

@@ -66,6 +66,7 @@ class Log:
         self.path.write_bytes(synced)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_each_line_is_read_once(seed, tmp_path, monkeypatch):
     monkeypatch.setattr(tail, "CHUNK_BYTES", 32)

@@ -16,6 +16,8 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.pipe import LINE_BYTES, Pipe
 from tests.clusters.lab import finish
 
+pytestmark = pytest.mark.slow
+
 ANSWERER = """
 import asyncio, os, sys
 from pathlib import Path
@@ -160,7 +162,6 @@ def test_who_does_not_end_when_told_goodbye_is_killed() -> None:
         (b'{"id": 2, "verb": "ec', "hung up"),
     ],
 )
-@pytest.mark.slow
 def test_an_answerer_tells_a_goodbye_from_an_asker_that_is_gone(
     log: Path, last_line: bytes, ends: str
 ) -> None:

@@ -60,6 +60,7 @@ async def node(directory, argv):
         processes.end_all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["kill", "terminate", "crash", "clean-up"])
 def test_all_descendants_pause_and_end(tmp_path, end):
     async def play():
@@ -85,6 +86,7 @@ def test_all_descendants_pause_and_end(tmp_path, end):
     asyncio.run(play())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["kill", "terminate"])
 def test_a_pause_is_proven_although_the_node_is_ended_at_once(tmp_path, end):
     async def play():
@@ -117,6 +119,7 @@ def test_no_fork_slips_through_a_pause_or_keeps_a_wrong_clock(tmp_path):
     asyncio.run(play())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("runuser"), reason="needs root and runuser")
 def test_a_parent_that_stops_with_its_child_goes_on(tmp_path):
     async def play():
@@ -153,6 +156,7 @@ def test_nothing_outlives_a_killed_helper(tmp_path, killed, ways):
     asyncio.run(play())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["kill", "stop_nodes"])
 def test_faults_of_named_processes_reach_their_descendants(end):
     with subprocess.Popen(command(ALL[:3]), stdout=subprocess.PIPE, process_group=0) as program:
@@ -168,6 +172,7 @@ def test_faults_of_named_processes_reach_their_descendants(end):
         assert (paused, states(pids), beside.wait(10)) == ({"T"}, set(), -signal.SIGUSR1)
 
 
+@pytest.mark.slow
 def test_a_power_failure_ends_daemons_and_no_bystander(tmp_path):
     try:
         disk = Disk(tmp_path, private=True)

@@ -18,6 +18,8 @@ from crosswind.clusters.machine.scratch import clear, temporary
 from crosswind.clusters.machine.strays import MARK
 from crosswind.clusters.machine.supervisor_client import python_env
 
+pytestmark = pytest.mark.slow
+
 HOLDER = """
 import signal
 from pathlib import Path

@@ -46,6 +46,7 @@ def test_two_leases_never_meet_and_a_released_one_is_free_again() -> None:
     three.release()
 
 
+@pytest.mark.slow
 def test_another_process_keeps_its_slot_until_it_is_gone_however_it_went() -> None:
     holder = subprocess.Popen(
         [sys.executable, "-c", HOLDER, str(slots.LOCKS)],

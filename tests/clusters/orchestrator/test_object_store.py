@@ -36,6 +36,8 @@ from tests.fastest import fastest
 from tests.object_stores import only_store
 from tests.pretended import pretend
 
+pytestmark = pytest.mark.slow
+
 DEADLINE_S = 30.0
 FIRST = PutObject("k", 1, 70_000)
 SECOND = PutObject("k", 2, 70_000)
@@ -136,7 +138,6 @@ def running(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         yield running
 
 
-@pytest.mark.slow
 def test_every_worker_sees_what_another_put(running: Running) -> None:
     cluster = running.cluster
     assert cluster.services == ("minio",)
@@ -147,7 +148,6 @@ def test_every_worker_sees_what_another_put(running: Running) -> None:
         assert running.submit(worker, GetObject("k")) == ObjectAnswer(worker, etag, etag)
 
 
-@pytest.mark.slow
 def test_what_was_acknowledged_survives_a_kill_and_a_stop(running: Running) -> None:
     cluster = running.cluster
     running.submit(NEAR, FIRST)
@@ -165,7 +165,6 @@ def test_what_was_acknowledged_survives_a_kill_and_a_stop(running: Running) -> N
     assert running.submit(FAR, GetObject("k")).etag == etag
 
 
-@pytest.mark.slow
 def test_a_store_that_stands_still_leaves_doubt(running: Running) -> None:
     running.submit(NEAR, FIRST)
     assert running.run(running.cluster.pause(["minio"]))["minio"]["state"] == "T"
@@ -175,7 +174,6 @@ def test_a_store_that_stands_still_leaves_doubt(running: Running) -> None:
 
 
 @pytest.mark.parametrize("kind", ["packets", "messages"])
-@pytest.mark.slow
 def test_the_links_of_one_worker_are_cut(running: Running, kind: Any) -> None:
     """Whatever HTTP/1.1 says is a message."""
     running.submit(NEAR, FIRST)
@@ -188,7 +186,6 @@ def test_the_links_of_one_worker_are_cut(running: Running, kind: Any) -> None:
     assert running.submit(NEAR, GetObject("k")).etag == expected_etag(FIRST)
 
 
-@pytest.mark.slow
 def test_the_store_stands_in_aws_and_its_links_can_be_slower(running: Running) -> None:
     def usual_ms(worker: str) -> float:
         facts = running.run(running.cluster.delay([(worker, "minio")], 200, 0))[f"{worker}->minio"]
@@ -200,7 +197,6 @@ def test_the_store_stands_in_aws_and_its_links_can_be_slower(running: Running) -
     assert fastest(lambda: usual_ms(FAR), below=150) >= 50
 
 
-@pytest.mark.slow
 def test_only_those_who_know_its_credentials_are_served(running: Running) -> None:
     import boto3
     from botocore.exceptions import ClientError
@@ -217,7 +213,6 @@ def test_only_those_who_know_its_credentials_are_served(running: Running) -> Non
 
 
 @pytest.mark.parametrize("server", SERVERS)
-@pytest.mark.slow
 def test_objects_outlive_the_cluster_and_nothing_else_does(server: str, tmp_path: Path) -> None:
     """The second cluster has both servers to choose from, where MinIO is installed."""
     for first in (True, False):
@@ -231,7 +226,6 @@ def test_objects_outlive_the_cluster_and_nothing_else_does(server: str, tmp_path
         assert [path for port in ports for path in Path("/tmp").glob(f"seaweedfs-*-{port}.sock")] == []
 
 
-@pytest.mark.slow
 def test_two_minios_share_no_port_and_take_none_of_the_user_s_settings(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -295,7 +289,6 @@ def test_a_cluster_without_a_store_offers_none(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("nemesis", ["none", "minio"])
-@pytest.mark.slow
 def test_a_run_on_minio_passes(nemesis: str, tmp_path: Path) -> None:
     with only_store("minio"):
         result = run_plan(Plan("storage", (nemesis,), 5, nodes=1), tmp_path)
@@ -315,7 +308,6 @@ def with_stand_in(fault: str) -> type[LocalCluster]:
     ("fault", "verdict"),
     [("none", "yes"), ("loses", "no"), ("ignores-conditions", "no"), ("tears", "no")],
 )
-@pytest.mark.slow
 def test_a_run_notices_what_a_store_does_not_keep(
     fault: str, verdict: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

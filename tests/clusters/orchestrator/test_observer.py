@@ -2,9 +2,13 @@
 
 import asyncio
 
+import pytest
+
 from crosswind.clusters.orchestrator import observer
 from tests.clusters.lab import serving
 from tests.clusters.punctual import finish
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_late_answer_is_not_taken_for_that_of_the_next_request(monkeypatch):

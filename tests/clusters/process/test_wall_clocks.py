@@ -75,6 +75,7 @@ def routines() -> Routines:
     return ROUTINES[0]
 
 
+@pytest.mark.slow
 @settings(deadline=None, derandomize=True, database=None)
 @given(st.integers(-(10**18), 10**18), st.floats(-0.5, 0.5), st.integers(0, 10**15))
 def test_what_programs_are_shown(jump_ns: int, share: float, ago_ns: int) -> None:
@@ -109,6 +110,7 @@ def test_what_programs_are_shown(jump_ns: int, share: float, ago_ns: int) -> Non
     assert (before_ns - slack_ns) // 10**9 <= whole.value <= (expected_ns() + slack_ns) // 10**9
 
 
+@pytest.mark.slow
 @settings(deadline=None, derandomize=True, database=None)
 @given(st.integers(0, 1000))
 def test_a_clock_that_flickers_is_true_in_every_second_period(periods: int) -> None:
@@ -120,6 +122,7 @@ def test_a_clock_that_flickers_is_true_in_every_second_period(periods: int) -> N
     assert (said["reads"], said["true_reads"]) == (1, periods % 2)
 
 
+@pytest.mark.slow
 def test_other_clocks_are_true_and_nothing_is_written_to_nowhere() -> None:
     of = routines()
     shown = Pair()
@@ -135,6 +138,7 @@ def test_other_clocks_are_true_and_nothing_is_written_to_nowhere() -> None:
     assert of.time(None) == pytest.approx(time.time() - 10**6, abs=2)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("as") is None, reason="there is no assembler")
 def test_the_bytes_are_those_of_the_instructions(tmp_path: Path) -> None:
     source = "".join(f"{word}: .quad 0\n" for word in vdso.WORDS) + f".org {vdso.CODE_AT}\n"
@@ -147,6 +151,7 @@ def test_the_bytes_are_those_of_the_instructions(tmp_path: Path) -> None:
     assert (tmp_path / "flat").read_bytes()[vdso.CODE_AT :] == vdso.code()[0]
 
 
+@pytest.mark.slow
 def test_a_vdso_without_room_is_refused() -> None:
     elf = bytearray(vdso.own())
     struct.pack_into(
@@ -187,6 +192,7 @@ async def until_ahead(directory: Path, expected_ms: float) -> None:
     await until(is_ahead)
 
 
+@pytest.mark.slow
 def test_a_clock_jumps_and_drifts_and_is_true_again(tmp_path: Path) -> None:
     check()
 
@@ -210,6 +216,7 @@ def test_a_clock_jumps_and_drifts_and_is_true_again(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", ['exec "$@"', '"$@" & wait'])
 def test_programs_that_start_later_have_the_wrong_clock_too(last: str, tmp_path: Path) -> None:
     async def play() -> None:
@@ -225,6 +232,7 @@ def test_programs_that_start_later_have_the_wrong_clock_too(last: str, tmp_path:
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_a_paused_node_stays_paused_and_reads_nothing(tmp_path: Path) -> None:
     async def play() -> None:
         async with node(tmp_path, *PYTHON, SHOW) as (processes, clocks):
@@ -241,6 +249,7 @@ def test_a_paused_node_stays_paused_and_reads_nothing(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_threads_that_read_the_time_all_the_while_survive_it(tmp_path: Path) -> None:
     busy = """
 import threading, time
@@ -263,6 +272,7 @@ print(0, flush=True)
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_a_node_may_end_and_start_again_meanwhile(tmp_path: Path) -> None:
     async def play() -> None:
         async with node(tmp_path, *PYTHON, SHOW) as (processes, clocks):
@@ -297,6 +307,7 @@ def test_a_node_that_is_down_is_watched_closely_for_its_start(
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_a_kernel_that_refuses_is_named_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise PermissionError(errno.EPERM, "Operation not permitted")

@@ -21,8 +21,9 @@ from crosswind.clusters.proxies.proxy import (
 from tests.clusters.lab import ONE_WAY_S, A, B, C, exchange, lab, quickest, serving, until
 from tests.clusters.punctual import finish, now_s
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_round_trips_take_the_links_delay_and_nothing_more() -> None:
     async def run() -> None:
         async with lab((A, B, C), ONE_WAY_S) as here, here.echo(B), here.echo(C):
@@ -82,7 +83,6 @@ def test_each_direction_has_its_own_delay() -> None:
     finish(run())
 
 
-@pytest.mark.slow
 def test_a_throttled_link_carries_its_rate_and_its_sender_feels_it() -> None:
     async def run() -> None:
         async with lab() as here, here.echo(B):
@@ -162,7 +162,6 @@ def test_reset_ends_connections_whichever_side_opened_them() -> None:
     finish(run())
 
 
-@pytest.mark.slow
 def test_a_short_cut_heals_when_the_lost_packet_would_have_been_sent_again() -> None:
     async def run() -> None:
         async with lab() as here, here.echo(B):
@@ -207,7 +206,6 @@ def test_something_new_after_a_short_cut_brings_back_what_was_lost_before_it() -
     finish(run())
 
 
-@pytest.mark.slow
 def test_a_long_cut_resets_what_stalled_and_spares_what_was_idle() -> None:
     async def run() -> None:
         async with lab() as here, here.echo(B):
@@ -276,7 +274,6 @@ def test_a_cut_takes_nothing_from_the_sender_but_what_the_kernel_does() -> None:
     finish(run())
 
 
-@pytest.mark.slow
 def test_ends_are_kept_back_by_a_cut() -> None:
     async def run() -> None:
         gone = asyncio.Event()
@@ -304,7 +301,6 @@ def test_ends_are_kept_back_by_a_cut() -> None:
     finish(run())
 
 
-@pytest.mark.slow
 def test_connections_opened_during_a_cut_are_silent_and_cost_nothing_when_given_up() -> None:
     async def run() -> None:
         async with lab() as here, here.echo(B):
@@ -335,7 +331,6 @@ def test_connections_opened_during_a_cut_are_silent_and_cost_nothing_when_given_
     finish(run())
 
 
-@pytest.mark.slow
 def test_a_node_that_dies_behind_a_cut_is_not_heard_dying() -> None:
     async def run() -> None:
         async def die(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -412,7 +407,6 @@ def test_bytes_for_a_server_that_is_still_being_dialled_are_not_held_by_a_cut(
     finish(run())
 
 
-@pytest.mark.slow
 def test_a_cut_with_no_traffic_returns_after_two_seconds_and_says_so() -> None:
     async def run() -> None:
         async with lab() as here:
@@ -464,7 +458,6 @@ def test_messages_that_were_kept_back_arrive_in_full() -> None:
     finish(run())
 
 
-@pytest.mark.slow
 def test_what_was_on_its_way_when_the_cut_began_arrives_after_it() -> None:
     async def run() -> None:
         async with lab(one_way_s=0.1) as here, here.echo(B):

@@ -100,6 +100,7 @@ def bypasses(way, caller, harmless=()):
     return in_lab(test, harmless)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_a_way_around_the_links_is_seen_unless_it_is_harmless(way):
     if way.startswith("ipv6"):
@@ -114,12 +115,14 @@ def test_a_way_around_the_links_is_seen_unless_it_is_harmless(way):
         assert bypasses(way, "b", [entry]) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caller", ["a", "client"])
 @pytest.mark.parametrize("way", ["listen", "other-port", "unix"])
 def test_clients_and_the_node_itself_need_no_link(way, caller):
     assert bypasses(way, caller) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "entries", ["udp", ["tcp"], ["tcp:0"], ["udp:65536"], ["unix:"], ["vk"], [7946], [[]]]
 )
@@ -128,6 +131,7 @@ def test_a_malformed_entry_is_refused(entries):
         Harmless(entries, PORTS)
 
 
+@pytest.mark.slow
 def test_sockets_that_only_send_datagrams_are_no_bypass():
     async def test(lab):
         lab.do(
@@ -138,6 +142,7 @@ def test_sockets_that_only_send_datagrams_are_no_bypass():
     in_lab(test)
 
 
+@pytest.mark.slow
 def test_peers_call_from_their_public_addresses():
     async def test(lab):
         lab.do("a", LISTEN)
@@ -149,6 +154,7 @@ def test_peers_call_from_their_public_addresses():
     in_lab(test)
 
 
+@pytest.mark.slow
 def test_only_bytes_of_the_nodes_prove_a_delay():
     async def test(lab):
         lab.do("a", LISTEN)
@@ -163,6 +169,7 @@ def test_only_bytes_of_the_nodes_prove_a_delay():
     in_lab(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_talked", [False, True])
 def test_a_held_greeting_proves_nothing_on_a_link_that_was_never_used(has_talked):
     async def test(lab):
@@ -178,6 +185,7 @@ def test_a_held_greeting_proves_nothing_on_a_link_that_was_never_used(has_talked
     in_lab(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("link", TO_A)
 def test_a_caller_that_has_closed_does_not_pass_a_cut(link):
     async def test(lab):
@@ -190,6 +198,7 @@ def test_a_caller_that_has_closed_does_not_pass_a_cut(link):
     in_lab(test)
 
 
+@pytest.mark.slow
 def test_a_caller_that_has_closed_is_known_by_the_address_that_it_bound():
     async def test(lab):
         lab.do("a", LISTEN)

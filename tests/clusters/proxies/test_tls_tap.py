@@ -76,6 +76,7 @@ class Connection:
         return (asyncio.run(self.decryptor.problem()) or [None, ""])[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", VERSIONS)
 def test_split_traffic_passes_unchanged_and_has_names(version):
     for seed in range(6):
@@ -121,6 +122,7 @@ def test_a_server_on_another_machine_must_prove_its_name(tmp_path, monkeypatch):
     assert "does not trust db" in problem("db.test", trustme.CA())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("mode", [ssl.CERT_NONE, ssl.CERT_OPTIONAL, ssl.CERT_REQUIRED])
 @pytest.mark.parametrize("has_one", [False, True])
@@ -168,6 +170,7 @@ def test_plain_traffic_passes_as_it_is():
     assert [tap.sift("request", GET), tap.sift("reply", VALUE)] == [(GET, None), (VALUE, None)]
 
 
+@pytest.mark.slow
 def test_a_hello_may_be_in_several_records_or_damaged():
     rng = Random(0)
     whole = Connection(name="db.test").ends["request"].encrypt()

@@ -44,6 +44,7 @@ def newer(tree):
                 yield ast.unparse(node)
 
 
+@pytest.mark.slow
 def test_the_agent_needs_only_its_archive_and_python_3_9(tmp_path):
     prefix = oldest_python()
     if not prefix:

@@ -84,6 +84,7 @@ def test_times_enclose_the_call_and_each_client_keeps_its_thread():
     assert len({(call.invoke.process, call.completion.value[1]) for call in calls}) <= 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs_in", ["__init__", "new_id"])
 def test_a_thread_that_timed_out_records_and_sends_nothing_more(hangs_in):
     release = threading.Event()
@@ -118,6 +119,7 @@ def test_a_thread_that_timed_out_records_and_sends_nothing_more(hangs_in):
     assert closed.wait(30)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("threaded", [False, True])
 def test_a_client_lives_in_one_thread_from_its_constructor_to_its_close(threaded):
     threads_by_client = {}
@@ -169,6 +171,7 @@ class Awaited:
         return asyncio.Event().wait().__await__()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["blocking", "async", "awaited"])
 def test_a_slow_constructor_fails_the_rehearsal_and_the_final_reads_and_sends_nothing(kind):
     sent = []
@@ -249,6 +252,7 @@ async def slow_answer(client):
     await asyncio.sleep(0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_id", [slow_answer, lambda _: time.sleep(0.1)])
 def test_a_slow_system_is_named_as_the_limit(new_id, monkeypatch):
     monkeypatch.setattr(rate_meter, "_cpu_ticks", lambda: (0, 0))
@@ -257,6 +261,7 @@ def test_a_slow_system_is_named_as_the_limit(new_id, monkeypatch):
     assert "not the 1,000 asked for. The system was the limit" in shortfall({"rate": rig.load.meter.facts()})
 
 
+@pytest.mark.slow
 def test_a_slow_harness_is_named_as_the_limit(monkeypatch):
     monkeypatch.setattr(rate_meter, "_cpu_ticks", lambda: (0, 0))
     own = SimpleNamespace(draw=lambda rng: time.sleep(0.05) or "get")

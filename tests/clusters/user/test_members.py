@@ -67,6 +67,7 @@ class StubbornClub(Club):
     stubborn = True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("system", "refused"), [(Club, ""), (StubbornClub, "OSError: not now")])
 def test_a_node_leaves_and_joins_without_its_files(system: type[Club], refused: str, tmp_path: Path) -> None:
     async def change() -> None:

@@ -89,6 +89,7 @@ def test_gob_reads_interfaces_within_interfaces():
     assert [entry["Command"] for entry in values[3]["Entries"]] == [put, None, 7, put]
 
 
+@pytest.mark.slow
 def test_a_proto_file_reads_like_its_generated_module():
     pytest.importorskip("grpc_tools")
     (proto,) = (Path(__file__).parents[3] / "proto").rglob("raft.proto")

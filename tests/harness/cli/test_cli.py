@@ -29,6 +29,7 @@ def saved(root: Path, **meta: Any) -> Path:
     return directory.path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("validities", "code"),
     [
@@ -59,6 +60,7 @@ def test_a_run_without_operations_does_not_pass(tmp_path: Path) -> None:
     assert main(["judge", str(saved(tmp_path))]) in (2, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "meta",
     [
@@ -133,6 +135,7 @@ def test_ctrl_c_while_a_command_is_loaded_leaves_no_traceback(monkeypatch: pytes
     assert main(["sweep"]) == 130
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "spellings", "value", "parsed"),
     [
@@ -178,6 +181,7 @@ def test_the_help_groups_all_commands(capsys):
 NOT_IN_THE_WHEEL = re.compile(r"(?<![\w/.-])(?:docs|examples|scripts|benchmarks|tests)/\w|\w\.md\b")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [command.name for command in COMMANDS])
 def test_no_help_cites_a_file_that_the_wheel_lacks(name, capsys):
     assert main([name, "--help"]) == 0

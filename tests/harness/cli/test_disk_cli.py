@@ -10,6 +10,8 @@ from crosswind.clusters.disks import control
 from crosswind.harness.cli import main
 from tests.required import lacking
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_directory_gets_a_disk_and_is_itself_again(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]

@@ -46,6 +46,7 @@ def until_states(pids: list[int], wanted: str) -> None:
         time.sleep(0.01)
 
 
+@pytest.mark.slow
 def test_a_process_stops_with_its_children_and_all_go_on(
     server: list[int], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -56,6 +57,7 @@ def test_a_process_stops_with_its_children_and_all_go_on(
     until_states(server, "SR")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["kill", "stop"])
 def test_a_process_ends_with_its_children(
     kind: str, server: list[int], capsys: pytest.CaptureFixture[str]
@@ -65,6 +67,7 @@ def test_a_process_ends_with_its_children(
     until_states(server, "Z")
 
 
+@pytest.mark.slow
 def test_a_process_that_must_be_left_alone_is() -> None:
     for word, said in (
         (os.getpid(), "has started this command"),
@@ -86,6 +89,7 @@ def test_a_fault_ends_with_its_command(number: signal.Signals, server: list[int]
     assert command.returncode == (-number if number == signal.SIGKILL else 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "said"),
     [

@@ -54,6 +54,7 @@ def traceback_of(said):
     return text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda it: it.name)
 def test_a_command_that_cannot_be_imported(command, monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, command.module, None)

@@ -47,6 +47,7 @@ def test_a_short_row_with_valid_times_gets_a_warning(file, capsys):
     assert "line 4 has only 5 of the header's 7 cells" in "".join(capsys.readouterr())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", ["register", "set-full", "log"])
 @pytest.mark.parametrize(
     ("text", "place"),

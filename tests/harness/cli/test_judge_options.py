@@ -10,6 +10,8 @@ from crosswind.checkers.history import Op
 from crosswind.harness.cli import main
 from crosswind.reports.stored.record import RunDirectory
 
+pytestmark = pytest.mark.slow
+
 STALE = [("txn", [["append", 1, 7]], "ok"), ("txn", [["r", 1, []]], "ok"), ("txn", [["r", 1, [7]]], "ok")]
 TWICE = [("enqueue", 7, "ok"), ("dequeue", 7, "ok"), ("drain", [7], "ok")]
 LOST = [("enqueue", 6, "ok"), ("enqueue", 7, "ok"), ("dequeue", None, "info"), ("drain", [7], "ok")]
@@ -79,7 +81,6 @@ def test_explain_shows_operations_and_a_needless_budget_is_named(tmp_path, capsy
     assert "--budget has no effect" in printed
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="needs ulimit -v and /proc")
 def test_a_small_file_needs_little_address_space_on_any_number_of_cores(tmp_path):
     file = saved(tmp_path, "register", WRITTEN) + "/history.jsonl"

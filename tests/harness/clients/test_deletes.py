@@ -70,6 +70,7 @@ def erases(values, key):
     values.pop(key, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "kind"), [("register", "stale-read"), ("set", "revived-element")])
 def test_deleted_data_that_comes_back_after_the_load_is_found(name, kind):
     correct = Store(name, erases)
@@ -85,6 +86,7 @@ def test_a_cache_that_deletes_leave_alone_does_not_turn_them_off():
     assert Store("register", lambda values, key: None, caches=True).judged().valid is Validity.YES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["register", "set"])
 @pytest.mark.parametrize(
     ("erase", "why"),

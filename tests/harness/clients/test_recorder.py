@@ -4,9 +4,13 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from crosswind.checkers.formats.jsonl import read_ops, read_records
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.system.interface import Address
+
+pytestmark = pytest.mark.slow
 
 
 def test_threads_write_one_ordered_history_and_keep_none_of_it(tmp_path):

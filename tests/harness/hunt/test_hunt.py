@@ -33,6 +33,8 @@ from crosswind.reports.stored.record import RecordError
 from crosswind.system.sql import example
 from tests.systems.stores import described
 
+pytestmark = pytest.mark.slow
+
 STORE = f"{described.__file__}:Led"
 
 
@@ -403,7 +405,6 @@ def test_only_transactions_get_the_consistency_model():
     assert [plan.consistency for plan in plans] == ["causal,serializable", None]
 
 
-@pytest.mark.slow
 def test_short_hunts_begin_with_other_faults_and_reach_every_kind_between_them():
     summaries = [hunted(correct, seed=seed, time_s=90) for seed in range(10)]
     assert len({frozenset(mixes(it)[4].nemeses) for it in summaries}) > 5

@@ -16,6 +16,8 @@ from crosswind.reports.hunt.journal import Attempt, Failure, Journal, Mix, Optio
 from crosswind.reports.hunt.names import Name
 from tests.harness.hunt.test_hunt import STORE, answer, any_machine, correct  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 TICK_S = 0.5
 GB = 10**9
 S = 10**9

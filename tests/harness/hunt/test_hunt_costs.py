@@ -50,6 +50,7 @@ def test_a_quick_system_gets_no_faults_then_partitions_then_kills():
     assert faults_of(timed_hunt(start_s=1, time_s=90))[:3] == ["none", "partition", "kill"]
 
 
+@pytest.mark.slow
 def test_on_a_busy_machine_other_faults_go_before_the_kills_alone():
     def busy_answer(model, job):
         outcome = answer(model, job)
@@ -85,6 +86,7 @@ def test_a_known_finding_under_partitions_does_not_get_the_first_cluster():
     assert faults_of(timed_hunt(exclude=("lost-write/partition",)))[:2] == ["none", "kill"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start_s", [10, 20, 45])
 def test_the_last_run_of_a_slow_system_has_time_to_prove_a_loss(start_s):
     left_s = 300 - timed_hunt(start_s=start_s, time_s=300).spent_s
@@ -128,11 +130,13 @@ def test_five_nodes_are_partitioned_if_the_machine_holds_them():
     assert (third.nemeses, third.nodes) == (("partition",), 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("start_s", "time_s"), [(1, 240), (3, 180), (5, 300)])
 def test_a_quick_system_gets_five_nodes_although_faults_are_untried(start_s, time_s):
     assert any(mix.nodes == 5 for mix in mixes(timed_hunt(start_s=start_s, time_s=time_s)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("costs", "reason"),
     [({"memory_share": 0.6}, "100% of the free memory"), ({"start_s": 36}, "60 s to start")],
@@ -148,6 +152,7 @@ def test_a_system_that_does_not_promise_three_nodes_gets_no_five():
     assert Space(Options(STORE, 1, without=("nodes=3",))).nodes == [1]
 
 
+@pytest.mark.slow
 def test_a_pass_of_a_small_part_is_incomplete():
     summary = timed_hunt()
     assert text(summary).startswith("INCOMPLETE  Nothing found in 2 of")
@@ -189,6 +194,7 @@ def test_a_load_leaves_the_full_wait_for_settled_if_a_fault_still_fits(now_s, lo
     assert budget.max_load_s(now_s) == load_s
 
 
+@pytest.mark.slow
 def test_a_first_run_that_hangs_is_unknown_and_no_bad_input():
     summary = hunted(
         lambda attempt, _: Outcome(attempt, "unknown", "not judged", "start", broke=True, hung=True)
@@ -196,10 +202,12 @@ def test_a_first_run_that_hangs_is_unknown_and_no_bad_input():
     assert summary.conclusion[0] == "unknown"
 
 
+@pytest.mark.slow
 def test_a_slow_system_gets_restarts_on_five_nodes():
     assert any(mix.nodes == 5 and "rotate" in mix.nemeses for mix in mixes(timed_hunt(time_s=600))[:5])
 
 
+@pytest.mark.slow
 def test_a_quick_system_gets_an_election_among_five_unequal_logs():
     summary = hunted(correct, time_s=600)
     assert (("rotate",), 5) in [(mix.nemeses, mix.nodes) for mix in mixes(summary)]

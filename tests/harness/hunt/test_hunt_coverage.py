@@ -25,6 +25,8 @@ from crosswind.reports.stored.record import RecordError, RunDirectory
 from crosswind.workloads import WORKLOADS
 from tests.harness.hunt.test_hunt import STORE, any_machine, broken_by, correct, hunted  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 EXIT = Failure(Name("unexpected-exit", ("none",)), "unexpected-exit", "", "node-1 ended")
 
 

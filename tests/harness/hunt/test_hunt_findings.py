@@ -23,6 +23,8 @@ from tests.checkers.build import ops, read, write
 from tests.harness.hunt.test_hunt import STORE, any_machine, hunted  # noqa: F401
 from tests.reports.test_own_terms import S, call, fault, history
 
+pytestmark = pytest.mark.slow
+
 SHARED = Mix("register+lock+queue", ("partition",), 3)
 NARROW = {"nemeses": ("partition",), "workloads": ("register",), "nodes": (3,), "without": ("pairs",)}
 

@@ -46,6 +46,7 @@ def followed(fails, blamed, **given):
     return case
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("blamed", [0, 3, 4])
 @pytest.mark.parametrize(
     ("needs", "name"),
@@ -63,6 +64,7 @@ def test_a_name_has_only_what_the_failure_needs(needs, name, blamed):
     assert (smallest.workload, smallest.shapes) == ("set", ())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("blamed", [0, 3, 4])
 def test_a_failure_that_needs_no_fault_is_found_beside_the_original(blamed):
     case = followed(lambda *_: True, blamed)

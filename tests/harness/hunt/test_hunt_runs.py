@@ -84,6 +84,7 @@ def until(condition):
         time.sleep(0.2)
 
 
+@pytest.mark.gate
 def test_a_finding_survives_a_kill_and_can_be_replayed():
     with hunting("--system=mydb.py:Forgets", *NARROW) as hunt:
         read_until(hunt, "failed", "lost-write/kill")

@@ -19,6 +19,8 @@ from tests.harness.hunt.test_hunt import any_machine, drawn, hunted, mixes  # no
 from tests.harness.hunt.test_hunt_findings import failed
 from tests.reports import test_own_terms as build
 
+pytestmark = pytest.mark.slow
+
 RULED_OUT = "raft-figure-eight"
 BUILT_IN = {scenario.name for scenario in EACH_SCENARIO}
 USER_FILE = """

@@ -8,6 +8,8 @@ from crosswind.reports.hunt.names import Name, harms
 from crosswind.reports.hunt.screen import text
 from tests.harness.hunt.test_hunt import any_machine, correct, hunted, mixes  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 NARROW = {"nemeses": ("kill", "pause"), "workloads": ("register",), "nodes": (3,), "time_s": 120}
 STALE = Failure(Name("not-linearizable", ("none",), "register"), "stale-read", "", "an old value")
 INVENTED = Failure(Name("never-written", ("none",), "register"), "never-written", "", "a new value")

@@ -120,6 +120,7 @@ def play(kinds=KINDS, seed=1, schedule=None, cluster=None, **options):
     return injector, History(ops=recorder.ops, facts=facts), took_s[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_each_kind_has_its_turn_while_the_system_serves_and_the_time_lasts(seed):
     cluster = Model()

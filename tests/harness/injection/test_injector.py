@@ -136,6 +136,7 @@ def test_a_fault_that_begins_late_lasts_as_long_as_planned(monkeypatch: pytest.M
         assert window.heal_ns - window.injected_ns >= planned_s * 1e9
 
 
+@pytest.mark.slow
 def test_a_fault_that_could_only_begin_after_the_time_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
     nemesis = Noted(slow_s=TIME_LIMIT_S)
     work, _ = harm(monkeypatch, nemesis, steps(*SHORT))
@@ -144,6 +145,7 @@ def test_a_fault_that_could_only_begin_after_the_time_is_left_out(monkeypatch: p
     assert work.left_out == [1]
 
 
+@pytest.mark.slow
 def test_a_slow_host_leaves_the_clients_time_between_two_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     nemesis = Noted()
     nemesis.slow_heal_s = TIME_LIMIT_S

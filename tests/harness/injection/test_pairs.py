@@ -26,6 +26,7 @@ def plan_of(*words, **more):
     return Plan("register", words, 1, system=word_of(stores.Led), **more)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize(
     "word",
@@ -102,6 +103,7 @@ def test_a_schedule_repeats_pairs_and_a_half_alone_is_a_single_fault(tmp_path):
         from_json([it | {"follows": 3} for it in to_json(steps)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 3, 5])
 def test_no_pair_leaves_a_node_without_data_in_a_minority(nodes):
     roles = {f"n{at}": "node" for at in range(nodes)}

@@ -17,6 +17,8 @@ from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Evidence, Step
 from crosswind.nemesis.schedule import FILE, read
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_run_repeats_the_faults_of_another(tmp_path: Path) -> None:
     first = run_plan(Plan("append", ("partition", "kill"), 5, "simulator"), tmp_path)

@@ -52,6 +52,7 @@ def until(condition):
         time.sleep(0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", ["register", "append"])
 def test_a_long_run_is_judged_and_told_alike_without_loading_it(tmp_path, request, monkeypatch, workload):
     directory = saved(tmp_path, keyed_ops(Random(4), 300, lists=workload == "append", wrong=0.01), workload)

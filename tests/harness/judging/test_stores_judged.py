@@ -21,6 +21,8 @@ from crosswind.system.orchestrator.client import Answer, Append, Service, Unreso
 from crosswind.system.orchestrator.object_client import GetObject, ObjectAnswer, ObjectRequest, expected_etag
 from crosswind.workloads import WORKLOADS
 
+pytestmark = pytest.mark.slow
+
 
 class Store:
     """Objects behind a wait of any length. Faults are overridden methods; `often` draws when."""
@@ -159,7 +161,6 @@ def test_a_store_that_keeps_its_promises_is_judged_yes() -> None:
         (DamagesOnTheWayIn, {"altered-write"}, "was acknowledged as another"),
     ],
 )
-@pytest.mark.slow
 def test_a_store_that_breaks_one_is_judged_no(store: type[Store], kinds: set[str], said: str) -> None:
     verdict = judged(store())
     assert verdict.valid is Validity.NO

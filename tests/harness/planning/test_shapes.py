@@ -90,6 +90,7 @@ def test_a_client_inherits_large_values_only_with_the_methods():
     assert Description.of(Integers).max_value_bytes == 0
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None, derandomize=True, database=None)
 @given(st.integers(1, 10**12), st.integers(LEAST_BYTES, 2000), st.data())
 def test_only_the_whole_text_of_a_number_reads_as_that_number(number, most, data):

@@ -36,6 +36,7 @@ def test_it_sweeps_raft_and_jobs_and_each_run_has_a_seed_of_its_own(select):
     assert tests.left_out == []
 
 
+@pytest.mark.slow
 def test_it_plays_scenarios_or_says_why_not(select):
     assert ("raft-quick",) in [plan.nemeses for plan in select().plans]
     assert "the scenarios: they need exactly 3 nodes" in select("--nodes=5").left_out
@@ -49,6 +50,7 @@ def test_flags_override_its_settings(select):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flag", ["--cluster=local", "--system=store.py", "--workload=append", "--nodes=1"])
 def test_other_choices_get_nothing_of_the_simulator(select, pytester, flag):
     pytester.makepyfile(

@@ -21,6 +21,8 @@ from crosswind.nemesis import NEMESES
 from crosswind.reports.stored.record import RecordError
 from crosswind.workloads import WORKLOADS
 
+pytestmark = pytest.mark.slow
+
 Says = tuple[int, str]
 QUICK = ("--cluster=sim", "--workload=append", "--nemesis=none", "--time-limit=3", "--seed=7")
 
@@ -179,7 +181,6 @@ def test_lf_repeats_the_runs_that_failed(pytester: pytest.Pytester, monkeypatch:
     again.stdout.fnmatch_lines(["FAILED crosswind::append-none-simulator-s7*"])
 
 
-@pytest.mark.slow
 def test_xdist_s_workers_share_the_drawn_seed(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -6,6 +6,8 @@ import crosswind.harness.plugin.session  # noqa: F401  (pytester would unload nu
 from crosswind.harness.defaults import FLAGS, MARK
 from crosswind.harness.plugin.options import OPTIONS
 
+pytestmark = pytest.mark.slow
+
 NAMES = [option.name for option in OPTIONS]
 DEFINES = f"""
 def pytest_addoption(parser):

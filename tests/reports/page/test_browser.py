@@ -36,6 +36,7 @@ def report(tmp_path: Path) -> Callable[[str], str]:
 VISIBLE_TEXT = "document.body.innerText"
 
 
+@pytest.mark.gate
 @pytest.mark.slow
 def test_asks_for_nothing_and_has_nothing_to_complain_of(browser: str, report: Callable[[str], str]) -> None:
     async def check() -> None:

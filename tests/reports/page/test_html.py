@@ -21,6 +21,8 @@ from crosswind.reports.stored.record import Run
 from crosswind.reports.terminal.text import verdict_lines
 from tests.reports.synthetic import HOSTILE, NODES, WORKERS, at
 
+pytestmark = pytest.mark.slow
+
 VOID = ("meta", "link", "img", "br", "hr", "input")
 
 
@@ -87,7 +89,6 @@ KINDS = ("good", "stale-read", "two-leaders", "unknown", "vacuous", "crashed", "
         ("crashed", "UNKNOWN", "The run was not judged: ClusterError: cp-gcp-1 did not answer within 15 s."),
     ],
 )
-@pytest.mark.slow
 def test_the_banner_says_how_it_ended(
     page: Callable[[str], Page], kind: str, outcome: str, said: str
 ) -> None:
@@ -203,7 +204,6 @@ def test_the_environment_is_told(page: Callable[[str], Page]) -> None:
         assert said in text
 
 
-@pytest.mark.slow
 def test_a_simulated_run_says_what_took_no_part(saved: Callable[[str], Run]) -> None:
     run = saved("good")
     simulated = Page(render(replace(run, meta=run.meta | {"clock": "virtual"}))).sections
@@ -214,7 +214,6 @@ def test_a_simulated_run_says_what_took_no_part(saved: Callable[[str], Run]) -> 
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.slow
 def test_the_page_asks_for_nothing(page: Callable[[str], Page], kind: str) -> None:
     """No element that loads anything, no link but to the run's own files and the list of runs, a policy that
     allows no other."""
@@ -260,7 +259,6 @@ def test_however_little_there_is_it_renders(tmp_path: Path, meta: dict[str, obje
     assert "No operation completed." in text["operations"]
 
 
-@pytest.mark.slow
 def test_parts_that_are_missing_leave_the_others(saved: Callable[[str], Run]) -> None:
     run = saved("good")
     for history in (
@@ -305,7 +303,6 @@ def _many(how_many: int) -> list[Op]:
     return found
 
 
-@pytest.mark.slow
 def test_a_hundred_thousand_operations_stay_small_and_quick(saved: Callable[[str], Run]) -> None:
     run = saved("good")
     nemesis = [op for op in run.history.ops if op.process == "nemesis"]
@@ -318,7 +315,6 @@ def test_a_hundred_thousand_operations_stay_small_and_quick(saved: Callable[[str
     assert took_s < 5, f"took {took_s:.1f} s"
 
 
-@pytest.mark.slow
 def test_the_report_lies_with_its_run(saved: Callable[[str], Run]) -> None:
     run = saved("good")
     path = write_report(run.path)
@@ -328,7 +324,6 @@ def test_the_report_lies_with_its_run(saved: Callable[[str], Run]) -> None:
     assert "events-0002.jsonl" in text
 
 
-@pytest.mark.slow
 def test_marks_of_direction_and_huge_values_do_no_harm(saved: Callable[[str], Run]) -> None:
     run = saved("good")
     huge = "x" * 3_000_000

@@ -54,6 +54,7 @@ def subjects_by_cause(trials):
     return [[finding.subject for finding in cause.findings] for cause in causes_of(trials)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("remedy", "rule", "rows"),
     [

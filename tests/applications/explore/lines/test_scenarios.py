@@ -16,6 +16,8 @@ from crosswind.applications.explore.search import stopping
 from crosswind.applications.results.result import Exploration, Outcome, Trial
 from crosswind.clusters.proxies.stacks import hooks
 
+pytestmark = pytest.mark.slow
+
 
 def count(app, key):
     def add():

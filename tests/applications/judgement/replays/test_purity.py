@@ -18,6 +18,8 @@ from crosswind.applications.stores.noise import Noise, Pattern
 from tests.applications.judgement.replays.scenes import SCENES, SETTINGS
 from tests.applications.judgement.replays.test_replays import replayed
 
+pytestmark = pytest.mark.slow
+
 
 @cache
 def recorded(name):

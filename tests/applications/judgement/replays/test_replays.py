@@ -25,6 +25,7 @@ def habits_of(name):
     return fit(log, SETTINGS).habits
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in SCENES if name.endswith("bug")])
 def test_a_bug_is_found_and_confirmed(name):
     conclusion, _ = replayed(name)

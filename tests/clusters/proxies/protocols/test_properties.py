@@ -9,6 +9,8 @@ import pytest
 from crosswind.clusters.proxies.exchanges import Watcher
 from tests.clusters.proxies.protocols.talks import HUGE, SECRET, TALKS, labels, replies, watch
 
+pytestmark = pytest.mark.slow
+
 for_all = pytest.mark.parametrize("talk", TALKS.values(), ids=TALKS)
 
 
