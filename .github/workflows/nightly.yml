@@ -28,4 +28,4 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v6
-      - run: sudo env "PATH=$PATH:$CONDA/condabin" bash .ci/run packages lowest
+      - run: sudo env "PATH=$PATH:$CONDA/condabin" bash .ci/run lowest
