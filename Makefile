@@ -6,11 +6,23 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-matrix bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-jobs bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all coverage lint docs proto wheel engine build clean clean-docker \
+.PHONY: help help-bench setup nemesis nemesis-docker baseline bench-matrix bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-jobs bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all coverage lint docs proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
-help: ## show this
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
+FOR_USERS := nemesis sim-up sim-down test
+FOR_CONTAINERS := engine build nemesis-docker sim-ps sim-logs sim-ping sim-sizes sim-reset clean-docker
+FOR_CONTRIBUTORS := setup lint docs test-all coverage proto wheel clean help-bench
+describe = for target in $(1); do sed -n "s/^\($$target\):.*\#\# /  \1	/p" Makefile; done | expand -t 23
+
+help:
+	@$(call describe,$(FOR_USERS))
+	@printf '\nThe cluster in containers:\n'
+	@$(call describe,$(FOR_CONTAINERS))
+	@printf '\nWorking on Crosswind:\n'
+	@$(call describe,$(FOR_CONTRIBUTORS))
+
+help-bench: ## list the benchmarks
+	@$(call describe,baseline 'bench-[a-z-]*')
 
 setup: $(VENV)/.done ## make .venv with everything that working on Crosswind needs
 
@@ -75,7 +87,7 @@ bench-long-life: setup ## measure how a node starts after 25 million writes (hal
 	$(BIN)/python -m benchmarks.long_life $(BENCH)
 
 # Some tests wait, so there is one more process than cores.
-test: setup ## run the quick tests: two minutes, no Docker, browser or compiler
+test: setup ## run the quick tests: a minute, no Docker, browser or compiler
 	$(BIN)/pytest -n $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 
 SLOW := -m "(slow or browser or systems) and not docker and not long"

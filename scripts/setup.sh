@@ -17,7 +17,7 @@ if ! "$PYTHON" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
     echo "setup: $PYTHON is $("$PYTHON" --version 2>&1 || echo missing); Python 3.11 or newer is needed: make setup PYTHON=python3.12" >&2
     exit 1
 fi
-echo "setup: installing ${1:-what a run needs} into $VENV"
+echo "setup: making $VENV"
 
 has() {
     [ -x "$VENV/bin/$1" ] || command -v "$1" >/dev/null 2>&1
@@ -33,7 +33,7 @@ get_minio() {
 
 install_packages() {
     if command -v uv >/dev/null 2>&1; then
-        uv pip install --python "$VENV/bin/python" -c constraints.txt "$@"
+        uv pip install --quiet --python "$VENV/bin/python" -c constraints.txt "$@"
         return
     fi
     {
@@ -42,7 +42,7 @@ install_packages() {
         PIP_CONSTRAINT=constraints.txt "$VENV/bin/python" -m pip install --disable-pip-version-check --no-compile "$@" 2>&1 || code=$?
         echo "exit $code"
     } | awk '
-        /^ *Downloading .*whl \(/ { print "  " $2, $3, $4; fflush() }
+        /^Installing collected packages/ { print "setup: unpacking " (NF - 3) " packages"; fflush() }
         /^ERROR/ { print }
         /^exit / { exit $2 }'
 }
@@ -57,6 +57,7 @@ fi
 # MinIO is fetched while the packages are installed.
 trap wait EXIT
 has minio || get_minio &
+echo "setup: fetching the packages for ${1:-a run}"
 install_packages -e "$wanted"
 wait
 if ! has minio && ! has weed; then
