@@ -271,6 +271,7 @@ class Roles(Described, Supervised):
             self._without_files.discard(name)
             self._initial_files[name] = list(map(str, start.files))
             for file, content in start.files.items():
+                (node.directory / file).parent.mkdir(parents=True, exist_ok=True)
                 (node.directory / file).write_text(str(content))
         command = command_of(start, first=node.first_start, is_root=self._is_root(name))
         env = {key: str(value) for key, value in start.env.items()}

@@ -97,3 +97,16 @@ def test_the_orchestrator_elects_another_leader():
         with app.paused(app.names[-1]) as fault:
             assert app.address(old).port
         assert fault.hit == f"paused: {app.names[-1]}; resumed"
+
+
+@pytest.mark.slow
+def test_a_file_of_a_start_may_be_in_a_new_folder():
+    class Reader:
+        def start(self, node, nodes):
+            return crosswind.Start(["sleep", "60"], files={"conf/node.txt": "hello"})
+
+    class Application:
+        roles = {"reader": Reader()}
+
+    with crosswind.start(Application) as app:
+        assert (app["reader"].directory / "conf/node.txt").read_text() == "hello"
