@@ -17,7 +17,7 @@ from typing import Protocol, TypedDict
 # The kinds of events, with their payloads.
 OPENED = 0  # JSON: [caller, server, the server's port, whether PASSED will be reported]
 SEEN = 1  # the bytes, before their receiver can read them
-PASSED = 2  # how many bytes of this direction have been passed on so far
+PASSED = 2  # how many bytes of this direction have been passed on so far; 0 when the server accepts
 CLOSED = 3
 LOST = 4  # why traffic is missing
 

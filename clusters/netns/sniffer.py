@@ -108,11 +108,18 @@ class Streams:
             return
         if not is_reply:
             self._forget(source, target)
-            caller, server = (str(ip_address(address)) for address, _ in (source, target))
-            captured = self.capture.open(caller, server, target[1], reports_passing=False)
-            self._directions[source, target] = _Direction(captured, False, sequence)
+            self._directions[source, target] = _Direction(self._open(source, target), False, sequence)
         elif requests := self._directions.get((target, source)):
+            if not any(requests.captured.seen_bytes):
+                # A caller repeats its SYN for seconds. Meanwhile the server may restart, or another node may get its
+                # address. Only now do both processes certainly run, so the connection counts from here.
+                requests.captured.close()
+                requests.captured = self._open(target, source)
             self._directions[source, target] = _Direction(requests.captured, True, sequence)
+
+    def _open(self, caller: _Endpoint, server: _Endpoint) -> Captured:
+        caller_address, server_address = (str(ip_address(address)) for address, _ in (caller, server))
+        return self.capture.open(caller_address, server_address, server[1], reports_passing=False)
 
     def _forget(self, caller: _Endpoint, server: _Endpoint) -> None:
         self._ended_ns.pop((caller, server), None)

@@ -270,6 +270,8 @@ class Connection:
 
         self._dialling = None
         self._server = server
+        if self._captured:
+            self._captured.note_passed(False, 0)  # The time of this report tells which process has accepted.
         backward = self._new_flow(self._back, server, "reply")
         self._backward = backward
         # On a real network the handshake takes a round trip, and only then can bytes start on their way.

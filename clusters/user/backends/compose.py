@@ -416,8 +416,12 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                     shell=self._shell(node),
                 )
             if self.raft_recorder:
+                names = self.raft_recorder.transcript.names
+                # Another container may have got the address of a node that has ended.
+                for address in addresses_of(containers.values()):
+                    names.pop(address, None)
                 for name, end in ends.items():
-                    self.raft_recorder.transcript.names.update(dict.fromkeys(end.addresses, name))
+                    names.update(dict.fromkeys(end.addresses, name))
             assert self._network is not None
             await self._network.move(ends, others=addresses_of(containers.values()))
 
