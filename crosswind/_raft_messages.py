@@ -25,6 +25,7 @@ class Entry(_Record, frozen=True):
     index:            None if the format does not number its entries
     is_configuration: whether the entry sets the cluster's members
     operation:        the client's method and its arguments, such as ("write", "x", 3), if the class can tell them
+    command_type:     the name of the command's type, if the format tells it
     """
 
     term: int
@@ -32,6 +33,7 @@ class Entry(_Record, frozen=True):
     index: int | None = None
     is_configuration: bool = False
     operation: tuple[Any, ...] | None = None
+    command_type: str = ""
 
 
 class RequestVote(_Record, frozen=True, tag=True):
@@ -66,12 +68,14 @@ class AppendEntriesReply(_Record, frozen=True, tag=True):
 
     match_index: the last index that a success acknowledges; None if the format leaves that to the request
     counted_term: if the reply's term cannot be known, the term for which its receiver counts it; otherwise 0
+    reported_index: an index beyond its request, up to which the follower says that it has the log
     """
 
     term: int
     success: bool
     match_index: int | None = None
     counted_term: int = 0
+    reported_index: int | None = None
 
 
 class InstallSnapshot(_Record, frozen=True, tag=True):
@@ -135,6 +139,8 @@ class Setup(_Record, frozen=True, tag=True):
     mapping:          which of the system's fields were read as which of the paper's, in lines for the user
     membership_call:  a call between the nodes whose name suggests that it changes the members, or ""
     unread_field:     a field of entries that may hold the command, if no field is known as that, or ""
+    misfit:           why the messages contradict the mapping, with a remedy, or "". No rule can then be judged
+    unseen_fields:    the paper's fields that no message had, and that were all read as zero
     """
 
     voters: tuple[str, ...]
@@ -143,6 +149,8 @@ class Setup(_Record, frozen=True, tag=True):
     mapping: tuple[str, ...] = ()
     membership_call: str = ""
     unread_field: str = ""
+    misfit: str = ""
+    unseen_fields: tuple[str, ...] = ()
 
 
 class End(_Record, frozen=True, tag=True):

@@ -68,6 +68,7 @@ def commit_needs_majority(recording: Recording, conditions: Conditions) -> Itera
     replication = recording.once(Replication)
     claims = (message.body for message, _ in recording.ballots if isinstance(message.body, RequestVote))
     initial_index = next((claim.last_log_index for claim in claims), 0)
+    initial_index += recording.numbering.claim_shortfall
     for reign in recording.reigns:
         for index, message in reign.commits:
             is_early = message.seen_ns < replication.earliest_commit_ns(index)
@@ -100,7 +101,8 @@ def _early_commit(recording: Recording, reign: Reign, index: int, commit: Messag
 def _acknowledgements(recording: Recording) -> Iterator[tuple[Reign, int, Paired]]:
     """Yield each success with its leader's reign, and with the highest index that it can stand for.
 
-    A follower may take only a part of a request. It may then confirm the rest in its reply to any other request.
+    A follower may take only a part of a request. It may then confirm the rest in its reply to any other request. It may
+    also report entries of a request whose own reply was lost, but none that this leader has not sent to it.
     """
     believes_match_index = _has_exact_match_index(recording)
     # {(leader, term, follower): the end of the longest request of which only a part was taken}
@@ -126,14 +128,25 @@ def _acknowledgements(recording: Recording) -> Iterator[tuple[Reign, int, Paired
                     offered_indices[link] = max(end, offered_indices.get(link, end))
                 else:
                     index = max(end, body.match_index or 0, offered_indices.get(link, end))
+                if body.reported_index is not None:
+                    index = max(index, min(body.reported_index, sent_indices[link]))
             yield reign, index, (message, request)
 
 
 def _has_exact_match_index(recording: Recording) -> bool:
-    """Return whether the first entries that were taken got their last index as `match_index`, and not some other."""
-    for reply, request in recording.messages:
-        if request is None or not isinstance(request.body, AppendEntries) or not request.body.entries:
-            continue
-        if isinstance(reply.body, AppendEntriesReply) and reply.body.success:
-            return reply.body.match_index == last_index(request.body)
-    return False
+    """Return whether `match_index` tells what was taken: the first entries got their last index, and most got one.
+
+    A field that no leader reads may hold anything, and so be right once by chance.
+    """
+    successes = [
+        (reply.body.match_index, last_index(request.body))
+        for reply, request in recording.messages
+        if request and isinstance(request.body, AppendEntries) and request.body.entries
+        if isinstance(reply.body, AppendEntriesReply) and reply.body.success
+    ]
+    if not successes:
+        return False
+    first_match_index, first_end = successes[0]
+    match_indices = {match_index for match_index, _ in successes if match_index}
+    ends = {end for _, end in successes}
+    return first_match_index == first_end and 2 * len(match_indices) > len(ends)

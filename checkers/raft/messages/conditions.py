@@ -68,6 +68,12 @@ class Conditions:
             return one.sender_boot == other.sender_boot
         return max(one.seen_ns, other.seen_ns) < self.first_restart_ns
 
+    def may_be_earlier_process(self, one: Message, other: Message) -> bool:
+        """Return whether a node may have written one message before a restart, and the other after it."""
+        if one.sender_boot and other.sender_boot:
+            return one.sender_boot < other.sender_boot
+        return other.sender_boot != 1 and other.seen_ns >= self.first_restart_ns
+
     def may_have_erased(self, node: str, *messages: Message | None) -> bool:
         """Return whether a fault may have taken a node's files away between these messages."""
         faults = [

@@ -8,7 +8,23 @@ from typing import NamedTuple
 
 from crosswind._raft_messages import AppendEntriesReply
 from crosswind.checkers.raft.messages.conditions import Conditions
+from crosswind.checkers.raft.messages.logs import index_offset
 from crosswind.checkers.raft.messages.recording import Recording, may_be_late
+from crosswind.checkers.verdict import Anomaly
+
+_OF_CLAIMS = ("log-lost", "vote-for-less", "false-claim", "leader-incomplete")
+# {a field of the paper: the anomalies that a wrong zero in it can cause}
+_RELYING_ANOMALIES = {
+    "last_log_index": _OF_CLAIMS,
+    "last_log_term": _OF_CLAIMS,
+    "prev_log_index": (
+        *_OF_CLAIMS,
+        "log-mismatch",
+        "leader-log-changed",
+        "commit-without-majority",
+        "committed-old-term",
+    ),
+}
 
 
 class Limit(NamedTuple):
@@ -39,6 +55,20 @@ def of_members(question: str, anomalies: tuple[str, ...], conditions: Conditions
         yield Limit(question, anomalies, conditions.why_not_fixed, remedy)
 
 
+def unseen_field_of(anomaly: Anomaly, recording: Recording) -> Limit | None:
+    """Return a limit in place of an anomaly whose proof has a zero that only stands for a field that never occurred."""
+    for field in recording.setup.unseen_fields:
+        if anomaly.kind in _RELYING_ANOMALIES.get(field, ()):
+            return Limit(
+                f"the rule {anomaly.kind} was broken",
+                (anomaly.kind,),
+                f"no message had {field}",
+                f'name it, as in Raft(…, fields={{"YOUR_FIELD": "{field}"}}), or if it is left out when zero, supply'
+                " the zero with Raft(translate=…)",
+            )
+    return None
+
+
 def of_format(checker: str, recording: Recording) -> Iterator[Limit]:
     """Yield the limits that a checker has because of what the system's messages do not tell."""
     sent = recording.reigns.sent.values()
@@ -48,6 +78,10 @@ def of_format(checker: str, recording: Recording) -> Iterator[Limit]:
             correction = json.dumps({f"Entry.{field}": "command"})
             remedy = f'write Raft(…, fields={correction}), or None in place of "command"'
         yield Limit("their commands were the same", ("log-mismatch",), "no entry has a known command", remedy)
+    has_indices = sum(bool(entry.index) for entry, _, _ in sent) > 1
+    if checker == "log-matching" and has_indices and recording.once(index_offset) is None:
+        reason = "the first entries' own indices do not follow their places"
+        yield Limit("each entry was sent in its place", ("misplaced-entry",), reason)
 
     if checker not in ("monotone", "leader-completeness") or not sent:
         return

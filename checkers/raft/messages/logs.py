@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 
 from crosswind._raft_messages import Message, RequestVote
 from crosswind.checkers.raft.guarantees import Entries
@@ -16,13 +17,18 @@ from crosswind.checkers.verdict import Anomaly
 def logs_match(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
     """Find different entries with the same index and term. A term's only leader creates one entry for each index."""
     entries: Entries[Message] = Entries()
+    # These are compared apart, because a command may lose its type on a node's disk.
+    command_types: Entries[Message] = Entries()
+    first_index = max(1, recording.numbering.start_index + 1)
     for message in _requests(recording):
         for index, entry, previous_term in entries_in(message):
             if entry.term <= 0:
                 continue
             # Before the first entry, the field may hold anything.
-            known_previous_term = previous_term if previous_term > 0 and index > 1 else None
+            known_previous_term = previous_term if previous_term > 0 and index > first_index else None
             mismatch = entries.held(index, entry.term, entry.digest, known_previous_term, message)
+            if mismatch is None and entry.command_type:
+                mismatch = command_types.held(index, entry.term, entry.command_type, None, message)
             if mismatch is None:
                 continue
             text = f"{message.sender} sent entry {index} of term {entry.term}"
@@ -38,21 +44,33 @@ def logs_match(recording: Recording, conditions: Conditions) -> Iterator[Anomaly
 
 
 def entries_keep_their_index(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
-    """Find entries whose own index is not the one at which they were sent.
-
-    A system may count the two from different starts, so the first entry tells the usual difference.
-    """
-    offset = None
+    """Find entries whose own index is not the one at which they were sent."""
+    offset = recording.once(index_offset)
+    if offset is None:
+        return
     for message in _requests(recording):
         for index, entry, _ in entries_in(message):
-            if not entry.index:
-                continue
-            if offset is None:
-                offset = entry.index - index
-            if entry.index != index + offset:
+            if entry.index and entry.index != index + offset:
                 text = f"{message.sender} sent its entry {entry.index} in the place of entry {index + offset}"
                 yield violation("misplaced-entry", text, message)
                 break
+
+
+def index_offset(recording: Recording) -> int | None:
+    """Return how much an entry's own index exceeds its place, since a system may count the two from different starts.
+
+    Return None unless the first two requests that begin at different places agree on it. A field that no receiver
+    reads may hold anything, such as the entry's position in its request.
+    """
+    offsets: dict[int, int] = {}
+    for message in _requests(recording):
+        for index, entry, _ in islice(entries_in(message), 1):
+            if entry.index:
+                offsets.setdefault(index, entry.index - index)
+        if len(offsets) == 2:
+            first, second = offsets.values()
+            return first if first == second else None
+    return None
 
 
 def leader_only_appends(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
@@ -60,6 +78,8 @@ def leader_only_appends(recording: Recording, conditions: Conditions) -> Iterato
     for reign in recording.reigns:
         for message in reign.requests:
             for index, term in terms_in(message):
+                if not recording.numbering.is_entry(index, term):
+                    continue
                 first = reign.log[index]
                 if first.term != term:
                     text = (

@@ -95,8 +95,9 @@ class _Follower:
 class _Refusals:
     """Tells whether a refusal means that the follower lacks the previous entry, by the entries that it takes next."""
 
-    def __init__(self, recording: Recording) -> None:
+    def __init__(self, recording: Recording, conditions: Conditions) -> None:
         self._recording = recording
+        self._conditions = conditions
         self._has_refused_needlessly = False
 
     @cached_property
@@ -130,17 +131,17 @@ class _Refusals:
             self._has_refused_needlessly = True
             return False
 
-        came_later = request.seen_ns > refusal.seen_ns and reply.sender_boot == refusal.sender_boot
+        came_later = request.seen_ns > refusal.seen_ns and self._conditions.is_same_process(reply, refusal)
         # A follower may accept the start of the log, whatever its snapshot covers.
         return not may_have_compacted or (came_later and request.body.prev_log_term > 0)
 
 
 def acknowledged_entries_stay(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
     """Find nodes that refuse entries, or stand for election, as if they lacked what they had acknowledged."""
-    refusals = _Refusals(recording)
+    refusals = _Refusals(recording, conditions)
     for promise, follower, message, request in recording.once(_bound_messages):
         if request is None:
-            anomaly = _understated_log(promise, message, recording.numbering)
+            anomaly = _understated_log(promise, message, recording.numbering, conditions)
         else:
             anomaly = _refused_own_entry(promise, follower, request, message, conditions, refusals)
         if anomaly and not conditions.may_have_erased(message.sender, promise.request, message):
@@ -164,14 +165,16 @@ def vote_needs_current_log(recording: Recording, conditions: Conditions) -> Iter
             yield violation("vote-for-less", text, promise.request, promise.reply, request, vote)
 
 
-def _understated_log(promise: _Promise, candidacy: Message, numbering: Numbering) -> Anomaly | None:
+def _understated_log(
+    promise: _Promise, candidacy: Message, numbering: Numbering, conditions: Conditions
+) -> Anomaly | None:
     """Check a candidate's last entry. It acknowledged in an earlier term, and so before it wrote this request."""
     claim = candidacy.body
     if not isinstance(claim, RequestVote) or claim.term <= promise.term:
         return None
     if not promise.is_ahead_of(claim, numbering):
         return None
-    if 0 < candidacy.sender_boot < promise.reply.sender_boot:
+    if conditions.may_be_earlier_process(candidacy, promise.reply):
         return None  # It may have crashed before it had saved the new term, and then gone on in the old one.
     text = f"{promise}, but stood for term {claim.term} with a log that {_ending(claim)}"
     return violation("log-lost", text, promise.request, promise.reply, candidacy)

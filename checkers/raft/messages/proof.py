@@ -57,7 +57,8 @@ def _describe(body: Body) -> str:
             previous = f"{body.prev_log_index}@{body.prev_log_term}"
             return f"AppendEntries term={body.term} prev={previous} [{_entries(body)}] commit={body.leader_commit}"
         case AppendEntriesReply():
-            match_index = f" match={body.match_index}" if body.match_index else ""
+            index = body.match_index or body.reported_index
+            match_index = f" match={index}" if index else ""
             return f"append {'accepted' if body.success else 'refused'}, term={body.term}{match_index}"
         case InstallSnapshot():
             return (

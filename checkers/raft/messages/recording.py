@@ -9,6 +9,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
+from msgspec.structs import replace
+
 from crosswind._raft_messages import (
     MESSAGES_FILE,
     AppendEntries,
@@ -93,7 +95,7 @@ class Recording:
         """Return the messages in order of time. Pre-votes are left out, since they bind nobody."""
         messages = [line for line in self._lines if isinstance(line, Message)]
         messages.sort(key=attrgetter("seen_ns"))
-        pairs = _paired(with_distinct_start(messages))
+        pairs = _paired(with_distinct_start(_without_wrong_boots(messages)))
         return [pair for pair in pairs if not _is_pre_vote(pair[1] or pair[0])]
 
     @cached_property
@@ -121,7 +123,7 @@ class Recording:
 
     @cached_property
     def reigns(self) -> Reigns:
-        return Reigns((message for message, _ in self.messages), self.gaps, self.numbering.commit_excess)
+        return Reigns((message for message, _ in self.messages), self.gaps, self.numbering)
 
     @cached_property
     def signs(self) -> dict[str, list[Sign]]:
@@ -161,8 +163,8 @@ def _unread_replies(messages: Sequence[Paired]) -> Iterator[Gap]:
         if not any(type(message.body) is reply_type and is_accepted(message) for message, _ in messages):
             yield Gap(
                 0,
-                f"no reply that accepts {request_type.__name__} was read; if such replies come in lists or have"
-                " no fields, convert them with Raft(decode=…)",
+                f"no reply that accepts {request_type.__name__} was read; if such replies have no"
+                " fields, convert them with Raft(translate=…)",
             )
 
 
@@ -183,6 +185,30 @@ def _paired(messages: Iterable[Message]) -> Iterator[Paired]:
                 call = (body_type, message.sender, message.receiver, message.connection, message.call)
                 open_calls[call] = message
         yield message, request
+
+
+def _without_wrong_boots(messages: list[Message]) -> list[Message]:
+    """Return the messages without the boots that they contradict. Version 0.7.0 stored some in runs of Compose files.
+
+    A process cannot answer a request that was seen after a later process of its node had sent something.
+    """
+    latest_boots: Counter[str] = Counter()
+    # {id of a request: the latest boot that its receiver had shown by then}
+    min_boots: dict[int, int] = {}
+    wrong: set[tuple[str, int]] = set()
+    for message, request in _paired(messages):
+        latest_boots[message.sender] = max(latest_boots[message.sender], message.sender_boot)
+        if request is None:
+            if latest_boots[message.receiver] > message.receiver_boot:
+                min_boots[id(message)] = latest_boots[message.receiver]
+        elif 0 < message.sender_boot < min_boots.pop(id(request), 0):
+            wrong.add((message.sender, message.connection))
+    if not wrong:
+        return messages
+    return [
+        replace(message, sender_boot=0) if (message.sender, message.connection) in wrong else message
+        for message in messages
+    ]
 
 
 def _read_lines(path: Path) -> Iterator[Line]:

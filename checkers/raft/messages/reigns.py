@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from crosswind._raft_messages import AppendEntries, Entry, Gap, InstallSnapshot, Message
+from crosswind.checkers.raft.messages.numbering import Numbering
 
 
 class Sighting(NamedTuple):
@@ -51,13 +52,13 @@ class Reign:
     log: dict[int, Sighting] = field(default_factory=dict)
     commits: list[tuple[int, Message]] = field(default_factory=list)
 
-    def add(self, message: Message, commit_excess: int) -> None:
+    def add(self, message: Message, numbering: Numbering) -> None:
         self.requests.append(message)
         for index, term in terms_in(message):
-            if index not in self.log:
+            if index not in self.log and numbering.is_entry(index, term):
                 self.log[index] = Sighting(term, message)
         if isinstance(message.body, AppendEntries):
-            commit_index = message.body.leader_commit - commit_excess
+            commit_index = message.body.leader_commit - numbering.commit_excess
             if commit_index > (self.commits[-1][0] if self.commits else 0):
                 self.commits.append((commit_index, message))
 
@@ -71,7 +72,8 @@ class Reigns:
     sent: {(index, term): the entry}, from all requests
     """
 
-    def __init__(self, messages: Iterable[Message], gaps: Sequence[Gap], commit_excess: int) -> None:
+    def __init__(self, messages: Iterable[Message], gaps: Sequence[Gap], numbering: Numbering) -> None:
+        self._start_index = numbering.start_index
         self._reigns: dict[tuple[str, int], Reign] = {}
         self.sent: dict[tuple[int, int], Sent] = {}
         gap_ns = gaps[0].time_ns if gaps else math.inf
@@ -89,7 +91,7 @@ class Reigns:
             # After a gap, any leader may have reached the sender.
             is_whole = message.seen_ns < gap_ns
             if body.term == (latest_terms[message.sender] if is_whole else max(latest_terms.values())):
-                reign.add(message, commit_excess)
+                reign.add(message, numbering)
             for index, entry, previous_term in entries_in(message):
                 if (index, entry.term) not in self.sent:
                     self.sent[index, entry.term] = Sent(entry, previous_term, message)
@@ -117,7 +119,7 @@ class Reigns:
                     index = uncommitted.pop()
                     term = reign.log[index].term
                     # A commit includes the entries before it, which earlier leaders may have sent.
-                    while term > 0 and index not in committed:
+                    while term > 0 and index > self._start_index and index not in committed:
                         committed[index] = Committed(term, message)
                         sent = self.sent.get((index, term))
                         term = sent.previous_term if sent else 0

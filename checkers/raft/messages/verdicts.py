@@ -85,17 +85,25 @@ def by_messages(name: str, history: History) -> Verdict:
     """Return the verdict of one of Raft's checkers on the messages of a run, which must have a recording."""
     recording = history.raft
     assert recording is not None
+    if misfit := recording.setup.misfit:
+        mapping = {MAPPING: list(recording.setup.mapping)} if name == _FIRST else {}
+        return conclude(name, "", unknown=[f"the messages may be misread: {misfit}"], evidence=mapping)
     conditions = Conditions.of(recording, history)
     if name == COMMITTED_LOG:
         return _committed_log(history, recording, conditions)
 
     checker = RULES[name]
-    # A broken node may break a rule with every message, and only the first violations tell anything.
-    anomalies = [
-        anomaly for rule in checker.rules for anomaly in islice(rule(recording, conditions), ANOMALIES_NAMED)
-    ]
     summary, undecided = _as_far_as_decided(checker, _figures(recording), conditions)
     undecided += limits.of_format(name, recording)
+    anomalies = []
+    for rule in checker.rules:
+        # A broken node may break a rule with every message, and only the first violations tell anything.
+        for anomaly in islice(rule(recording, conditions), ANOMALIES_NAMED):
+            limit = limits.unseen_field_of(anomaly, recording)
+            if limit is None:
+                anomalies.append(anomaly)
+            elif limit not in undecided:
+                undecided.append(limit)
     if conditions.erasures and name in _ERASED_PROMISES:
         faults = listed(sorted({fault.nemesis for fault in conditions.erasures}))
         summary += f"; {_ERASED_PROMISES[name]} across {faults}, which may erase a node's files"
