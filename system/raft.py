@@ -9,6 +9,7 @@ from types import ModuleType
 from typing import Any, Protocol
 
 Schema = str | Path | ModuleType
+Translate = Callable[[str, dict[str, Any]], Mapping[str, Any] | Sequence[Mapping[str, Any]] | None]
 
 
 class Readable(Protocol):
@@ -30,7 +31,8 @@ class Raft:
 
     proto:         for gRPC: a .proto file beside the class's file, a module that protoc has generated, or a list
     fields:        corrects the mapping: {your field: the paper's field, or None to ignore it}
-    calls:         corrects the mapping: {your call: the paper's call, or None to ignore it}
+    calls:         corrects the mapping: {your call: the paper's call, or None to ignore it}. `*` matches any text
+    translate:     gets a call's name and its fields, and returns the paper's fields: a dict, a list of these, or None
     operation:     gets an entry's fields, and returns the Client's method and its arguments, or None
     decode:        for another format: reads one message, and returns its fields, or None if it is not Raft's
     in_order:      whether each request on a stream gets one reply, in the order of the requests
@@ -51,3 +53,4 @@ class Raft:
     voters: Sequence[str] | None = None
     fixed_members: bool = True
     duplex: bool = False
+    translate: Translate | None = None

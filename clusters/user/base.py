@@ -160,7 +160,8 @@ class Described(ABC):
             )
         from crosswind.clusters.wire.declaration import Declaration
 
-        return Declaration.of(description.raft, layout.ports, description.owner("raft") or description.kind)
+        owner = description.owner("raft") or description.kind
+        return Declaration.of(description.raft, layout.ports, owner, layout.roles)
 
     @cached_property
     def raft_recorder(self) -> RaftRecorder | None:

@@ -18,8 +18,9 @@ from crosswind._raft_messages import (
     RequestVote,
     RequestVoteReply,
 )
-from crosswind.clusters.wire.decoders.call import Unreadable
+from crosswind.clusters.wire.decoders.call import Call, Typed
 from crosswind.clusters.wire.mapping import FieldMapping, Unclear
+from crosswind.clusters.wire.match_index import MatchIndices
 from crosswind.clusters.wire.vocabulary import MEMBERSHIP, plain
 from crosswind.system.raft import Raft
 
@@ -34,13 +35,16 @@ class Bodies:
         self._tell_operation = raft.operation
         self._mapping = mapping
         self._group: object = None
+        self.match_indices = MatchIndices()
         self.operation_error: str | None = None
 
     def build(self, kind: str, values: Mapping[str, Any], *, has_schema: bool) -> Body:
-        """Return the record for a result of `FieldMapping.read`. Raises Unreadable."""
+        """Return the record for a result of `FieldMapping.map`. Raises Unreadable."""
         if "group" in values:
             self._check_one_group(values["group"])
         term = values.get("term", 0)
+        if kind.endswith("Reply"):
+            term = max(0, term)  # Like 0, a term of -1 only says that the field is not set.
         is_pre_vote = kind.startswith("PreVote") or values.get("is_pre_vote", False)
 
         body: Body
@@ -71,10 +75,10 @@ class Bodies:
 
     def _entry(self, fields: object, has_schema: bool) -> Entry:
         if not isinstance(fields, dict):
-            raise Unreadable("an entry has no named fields; convert it to a dict with Raft(decode=…)")
-        mapped = self._mapping.read("", fields, has_schema=has_schema, kind="Entry")
+            raise Unclear("an entry has no named fields; convert it to a dict with Raft(translate=…)")
+        mapped = self._mapping.map(Call("", 0, fields, has_schema=has_schema), "Entry")
         assert mapped is not None
-        _, values = mapped
+        values = mapped.values
         # Only the command counts, because other fields, such as `applied`, may differ from node to node.
         content = repr(_canonical(values.get("command")))
         return Entry(
@@ -83,6 +87,9 @@ class Bodies:
             index=values.get("index") or None,  # A field that the system never sets is 0.
             is_configuration=bool(values.get("configuration")) or _is_membership(str(values.get("type"))),
             operation=self._operation(fields),
+            command_type=" ".join(
+                type(part).__name__ for part in values.get("command", ()) if isinstance(part, Typed)
+            ),
         )
 
     def _operation(self, fields: dict[str, Any]) -> tuple[Any, ...] | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 from collections import defaultdict, deque
 from typing import NamedTuple
 
@@ -11,21 +10,31 @@ from msgspec.structs import replace
 
 from crosswind._raft_messages import AppendEntries, AppendEntriesReply, Body, InstallSnapshot, Request
 from crosswind.clusters.wire.bodies import Bodies
-from crosswind.clusters.wire.decoders.call import Call, Unreadable
-from crosswind.clusters.wire.mapping import FieldMapping, Unclear
+from crosswind.clusters.wire.decoders.call import BODY, Call, Unreadable
+from crosswind.clusters.wire.mapping import FieldMapping, Mapped, Unclear
+from crosswind.clusters.wire.remedy import Remedy, without_replies
+
+_READ_BODY = f'read fields["{BODY}"] in Raft(translate=…)'
 
 
 class Read(NamedTuple):
     """A message of Raft.
 
-    number:    is the same for a request and its reply; None if a reply's request is not known
-    signature: what the sender of a request calls itself, if it does
+    number:  is the same for a request and its reply; None if a reply's request is not known
+    request: what a reply answers, if that is known
     """
 
     kind: str
     body: Body
     number: int | None
-    signature: str | None = None
+    mapped: Mapped
+    request: Body | None = None
+
+    @property
+    def signature(self) -> str | None:
+        """Return what the sender calls itself, if it does."""
+        values = self.mapped.values
+        return str(values["sender"]) if "sender" in values else None
 
 
 class _Stream:
@@ -57,7 +66,9 @@ class Conversation:
         self._bodies = bodies
         self._in_order = in_order
         self._streams: dict[int, _Stream] = defaultdict(lambda: _Stream(in_order))
-        self._single_calls: dict[int, Read] = {}
+        self._single_calls: dict[int, Read | None] = {}
+        # The last single call of Raft that got a reply. HTTP's body may go on with further replies.
+        self._answered_channel: int | None = None
         self._request_count = 0
 
     def read(self, is_reply: bool, call: Call) -> Read | None:
@@ -66,18 +77,27 @@ class Conversation:
             return None
         if not is_reply:
             return self._read_request(call)
-        if call.is_stream:
+        if call.kind and not call.kind.endswith("Reply"):
+            return self._map(call)  # The translation has found a request in what the server sent.
+
+        is_further_reply = call.channel == self._answered_channel and call.channel not in self._single_calls
+        if call.is_stream or call.channel in self._streams or is_further_reply:
             return self._read_from_stream(call)
         request = self._single_calls.pop(call.channel, None)
-        reply = self._read_reply(call, request) if request else None
-        return _paired(reply, request) if reply and request else None
+        if request is None:
+            return self._read_other_reply(call)
+        self._answered_channel = call.channel
+        reply = self._read_reply(call, request)
+        return self._paired(reply, request) if reply else None
 
     def _read_request(self, call: Call) -> Read | None:
-        if call.problem:
-            remedy = f"if it is not Raft's, write Raft(…, calls={{{json.dumps(call.name[:100])}: None}})"
-            raise Unreadable(f"{call.problem}; {remedy}")
         request = None
         try:
+            if call.problem:
+                remedy = f"if it is not Raft's, write {self._mapping.remedy_for_other_call(call.name)}"
+                if BODY in call.metadata:
+                    remedy += f", or else {_READ_BODY}"
+                raise Unreadable(f"{call.problem}; {remedy}")
             message = self._map(call)
             if message is None or not isinstance(message.body, Request):
                 return message  # Some systems send a reply as a call of its own.
@@ -89,14 +109,43 @@ class Conversation:
             return request
         finally:
             # A stream also counts a request that could not be read, or else later replies would be paired wrongly.
-            if call.is_stream:
-                self._streams[call.channel].add(request)
-            elif request:
-                self._single_calls[call.channel] = request
+            self._await_reply(call, request)
+
+    def _await_reply(self, call: Call, request: Read | None) -> None:
+        channel = call.channel
+        earlier = self._single_calls.get(channel)
+        if earlier and earlier.kind == "InstallSnapshot" and (request or earlier).kind == earlier.kind:
+            self._single_calls[channel] = request or earlier  # All pieces of a snapshot get one reply.
+            return
+        if channel in self._single_calls:  # A second request makes the call a stream.
+            self._streams[channel].add(self._single_calls.pop(channel))
+        if call.is_stream or channel in self._streams:
+            self._streams[channel].add(request)
+        else:
+            self._single_calls[channel] = request
+
+    def _read_other_reply(self, call: Call) -> Read | None:
+        """Read the reply to a call that is no request of Raft. A node may fetch its messages with such a call."""
+        if call.kind:
+            return self._map(call)
+        if call.fields and self._mapping.has_field(call, "AppendEntries", "prev_log_index", "prev_log_term"):
+            raise Unclear(
+                f"the reply to {call.name!r:.100} seems to hold a request of Raft; say which with Raft(translate=…),"
+                f" or ignore it with {Remedy(calls={call.name: None})}"
+            )
+        return None
 
     def _read_reply(self, call: Call, request: Read) -> Read | None:
-        if request.kind == "Heartbeat":  # Its reply says nothing about the log.
-            return None
+        if request.kind == "Heartbeat":
+            tells_of_log = call.kind or self._mapping.has_field(call, "AppendEntriesReply", "match_index")
+            reply = self._map(call, "AppendEntriesReply") if tells_of_log else None
+            if (
+                reply
+                and isinstance(reply.body, AppendEntriesReply)
+                and not reply.mapped.plan.paths["success"]
+            ):
+                return reply._replace(body=replace(reply.body, success=reply.body.term <= request.body.term))
+            return reply
         if call.is_error:
             # A refusal may come with an error's status. Any other error is no reply of Raft.
             with contextlib.suppress(Unclear):
@@ -104,13 +153,18 @@ class Conversation:
                 return reply if reply and reply.body.term else None
             return None
         if call.problem:
-            raise Unreadable(call.problem)
+            raise Unreadable(
+                f"in its reply, {call.problem}; if that is only a receipt, write {without_replies(call.name)},"
+                f" or else {_READ_BODY}"
+            )
         if not call.fields and request.kind != "InstallSnapshot":
             return None
         return self._map(call, f"{request.kind}Reply")
 
     def _read_from_stream(self, call: Call) -> Read | None:
         request = self._streams[call.channel].answer()
+        if request is None and BODY in call.metadata and call.problem and not call.is_error:
+            raise Unreadable(f"in its reply, {call.problem}; {_READ_BODY}")
         reply = self._read_reply(call, request) if request else self._map(call)
         if reply is None:
             return None
@@ -123,18 +177,25 @@ class Conversation:
                     "a reply on a stream does not say which entries it acknowledges; write Raft(…, in_order=True)"
                     " if each request gets one reply in order, or name its match_index in Raft(…, fields=…)"
                 )
-        return _paired(reply, request) if request else reply
+        return self._paired(reply, request) if request else reply
 
     def _map(self, call: Call, kind: str | None = None) -> Read | None:
-        mapped = self._mapping.read(call.name, call.fields, has_schema=call.has_schema, kind=kind)
+        mapped = None if call.is_ignored else self._mapping.map(call, kind)
         if mapped is None:
             return None
-        kind, values = mapped
-        body = self._bodies.build(kind, values, has_schema=call.has_schema)
+        kind = mapped.plan.kind
+        body = self._bodies.build(kind, mapped.values, has_schema=call.has_schema)
         if not isinstance(body, Request):
-            return Read(kind, body, None)
+            return Read(kind, body, None, mapped)
         self._request_count += 1
-        return Read(kind, body, self._request_count, str(values["sender"]) if "sender" in values else None)
+        return Read(kind, body, self._request_count, mapped)
+
+    def _paired(self, reply: Read, request: Read) -> Read:
+        """Return the reply with its request."""
+        body = reply.body
+        if isinstance(body, AppendEntriesReply) and isinstance(request.body, AppendEntries):
+            body = self._bodies.match_indices.interpret(body, request.body, reply.mapped)
+        return Read(reply.kind, body, request.number, reply.mapped, request.body)
 
 
 class DuplexConversation(Conversation):
@@ -169,16 +230,3 @@ class DuplexConversation(Conversation):
             # The leader counts the reply for its latest term. But it may be late, and so promises nothing.
             return message._replace(body=replace(body, counted_term=max(terms)))
         return message
-
-
-def _paired(reply: Read, request: Read) -> Read:
-    """Return the reply with the number of its request."""
-    body = reply.body
-    if isinstance(body, AppendEntriesReply) and isinstance(request.body, AppendEntries):
-        # A match_index is kept only if it is within the request, because some systems never set it, or set it to the
-        # end of their log.
-        previous = request.body.prev_log_index
-        taken_count = body.match_index - previous if body.match_index else None
-        if body.match_index is not None and taken_count not in range(len(request.body.entries) + 1):
-            body = replace(body, match_index=None)
-    return Read(reply.kind, body, request.number)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from types import ModuleType
@@ -22,15 +22,23 @@ class Declaration:
     """A `Raft` that has been checked against a cluster.
 
     ports: {node that speaks Raft: the port on which it does, or None for any}
+    roles: {node: its role}
     """
 
     raft: Raft
     voters: tuple[str, ...]
     ports: Mapping[str, int | None]
     new_decoder: Callable[[], Decoder]
+    roles: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, raft: Raft, ports: Mapping[str, Mapping[str, int]], owner: type) -> Declaration:
+    def of(
+        cls,
+        raft: Raft,
+        ports: Mapping[str, Mapping[str, int]],
+        owner: type,
+        roles: Mapping[str, str] | None = None,
+    ) -> Declaration:
         """Check the arguments. Raises ClusterError.
 
         ports: {node: {port's name: number}}
@@ -40,6 +48,7 @@ class Declaration:
         _check_corrections("calls", raft.calls, CALLS)
         _check_function("operation", raft.operation, "an entry")
         _check_function("decode", raft.decode, "a stream")
+        _check_function("translate", raft.translate, "a call's name and its fields")
         if raft.duplex and raft.in_order:
             raise ClusterError("Raft: `duplex` pairs no reply with a request; give either it or `in_order`")
 
@@ -54,11 +63,11 @@ class Declaration:
         voters = nodes if raft.voters is None else raft.voters
         if not (isinstance(voters, list | tuple) and voters and all(node in nodes for node in voters)):
             raise ClusterError(f"Raft: voters is {voters!r}; expected a tuple of some of {', '.join(nodes)}")
-        return cls(raft, tuple(dict.fromkeys(voters)), raft_ports, _decoder_factory(raft, owner))
+        return cls(raft, tuple(dict.fromkeys(voters)), raft_ports, _decoder_factory(raft, owner), roles or {})
 
 
 def _check_corrections(argument: str, corrections: object, known: Collection[str]) -> None:
-    if not isinstance(corrections, Mapping):
+    if not isinstance(corrections, Mapping) or not all(isinstance(name, str) for name in corrections):
         raise ClusterError(
             f"Raft: {argument} is {corrections!r:.60}; expected {{your name: the paper's name}}"
         )
@@ -76,7 +85,9 @@ def _check_function(argument: str, function: object, takes: str) -> None:
 
 def _decoder_factory(raft: Raft, owner: type) -> Callable[[], Decoder]:
     if raft.decode and raft.proto:
-        raise ClusterError("Raft: `decode` replaces the decoder of gRPC; give either it or a .proto")
+        raise ClusterError(
+            "Raft: `decode` replaces the decoder of gRPC; to convert the fields of a .proto, use `translate`"
+        )
     if raft.decode:
         return partial(ByFunction, raft.decode)
     if not raft.proto:

@@ -1,31 +1,31 @@
-"""Finds the paper's calls and fields in a system's messages. What is unclear is refused, and never guessed."""
+"""Proposes which of a system's calls and fields are the paper's. confirmation/ checks that against their behaviour."""
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any
+from types import NoneType
+from typing import Any, NamedTuple
 
 from crosswind.clusters.wire import vocabulary
-from crosswind.clusters.wire.decoders.call import Unreadable
-from crosswind.clusters.wire.vocabulary import FIELDS, plain
+from crosswind.clusters.wire.decoders.call import Call, Unreadable
+from crosswind.clusters.wire.remedy import Remedy, without_replies
+from crosswind.clusters.wire.vocabulary import FIELDS, OUTCOMES, plain
 from crosswind.system.raft import Raft
 
 # The paper's fields may be nested this deep, as in an envelope with a header.
 _MAX_DEPTH = 2
 # A larger dict holds the user's data, such as the keys of a snapshot.
 _MAX_NESTED_FIELDS = 16
-_MAX_LISTED_CALLS = 8
+_MAX_LISTED = 8
 # Each request of Raft has a term, and the index and the term of an entry.
 _MIN_NUMBERS = 3
-_OUTCOMES = {
-    "RequestVoteReply": "vote_granted",
-    "PreVoteReply": "vote_granted",
-    "AppendEntriesReply": "success",
-}
+# {the paper's type: the types that `_convert` may turn into it}
+_CONVERTIBLE: dict[type, tuple[type, ...]] = {int: (int, float, str), bool: (int,), list: (list, tuple, dict)}
+# What -1 becomes in an unsigned field of 32 or 64 bits.
+_UNSIGNED_MINUS_ONE = (2**32 - 1, 2**64 - 1)
 
 # {a field's path, such as "header.term": the type of its value}
 Shape = Mapping[str, type]
@@ -35,12 +35,23 @@ class Unclear(Unreadable):
     """Raised if the user must complete the mapping. The text has the line to write."""
 
 
-@dataclass(frozen=True)
-class _Plan:
-    """How to read messages of one shape. `paths` is {the paper's field: the system's fields that hold it}."""
+@dataclass(frozen=True, eq=False)
+class Plan:
+    """How to read the messages of one call that have the same fields.
+
+    name:         the system's name for the call, with the text of a field such as `type`
+    paths:        {the paper's field: the system's fields that hold it}. A required field without any is read as zero
+    unread:       the system's other fields, without those that the user ignores
+    user_defined: the paper's fields that the user has named or computed, and "call" if that holds for the kind
+    is_complete:  whether the format shows that the call has no further fields
+    """
 
     kind: str
+    name: str
     paths: dict[str, list[str]]
+    unread: tuple[str, ...]
+    user_defined: frozenset[str]
+    is_complete: bool
 
     def read(self, flat: Mapping[str, Any]) -> dict[str, Any]:
         values: dict[str, Any] = {}
@@ -49,27 +60,84 @@ class _Plan:
             if expected is object:
                 values[name] = [flat[path] for path in paths if flat[path]]
             elif paths:
-                value = flat[paths[0]]
-                values[name] = value if type(value) is expected else _convert(value, expected, paths[0])
+                values[name] = _convert(flat[paths[0]], expected, paths[0], name)
             else:
                 values[name] = expected()
         return values
+
+
+class Mapped(NamedTuple):
+    """A message's fields under the paper's names (`values`), and by their paths in the system's message (`fields`)."""
+
+    plan: Plan
+    values: dict[str, Any]
+    fields: Mapping[str, Any]
+
+
+class _Names:
+    """Finds the paper's fields among those of one message.
+
+    scopes: what may stand before a field's name in a correction: the system's name for the call, and the paper's
+    """
+
+    def __init__(self, raft: Raft, scopes: tuple[str, ...], shape: Shape, *, is_translated: bool) -> None:
+        self._corrections = raft.fields
+        self._scopes = scopes
+        self._is_translated = is_translated
+        self.meanings = {path: plain(meaning) for path in shape if (meaning := self._meaning(path))}
+        self.shape = {path: shape[path] for path in self.meanings}
+
+    def has(self, kind: str, *fields: str) -> bool:
+        return any(self._named(kind, ours) for ours in fields)
+
+    def find(self, kind: str, ours: str) -> list[str]:
+        """Return the outermost fields that may be the paper's field `ours`. What the user says comes first."""
+        expected = FIELDS[kind][ours].type
+        matches = self._named(kind, ours)
+        if expected is not object:
+            matches = [path for path in matches if issubclass(self.shape[path], _CONVERTIBLE[expected])]
+            if self._is_translated and ours in self.shape:
+                return [ours] if ours in matches else []
+            matches = [path for path in matches if self._correction_key(path)] or matches
+        depth = min((path.count(".") for path in matches), default=0)
+        return sorted(path for path in matches if path.count(".") == depth)
+
+    def is_user_defined(self, path: str, ours: str) -> bool:
+        return (self._is_translated and path == ours) or self._correction_key(path) is not None
+
+    def _named(self, kind: str, ours: str) -> list[str]:
+        aliases = FIELDS[kind][ours].aliases
+        return [path for path, meaning in self.meanings.items() if re.fullmatch(aliases, meaning)]
+
+    def _meaning(self, path: str) -> str | None:
+        """Return the user's correction of a field, or else the end of its path."""
+        if key := self._correction_key(path):
+            return self._corrections[key]
+        parts = path.split(".")
+        with_parent = "".join(parts[-2:])
+        return with_parent if vocabulary.POSITION.fullmatch(plain(with_parent)) else parts[-1]
+
+    def _correction_key(self, path: str) -> str | None:
+        keys = (*(f"{scope}.{path}" for scope in self._scopes), path, path.rpartition(".")[2])
+        return next((key for key in keys if key in self._corrections), None)
 
 
 class FieldMapping:
     """The mapping of one system. It grows with each new shape of message.
 
     membership_call: the first call whose name suggests that it changes the members, or ""
-    unknown_call:    the first call that has as many numbers as one of Raft's, but none under a name that is known
+    unknown_call:    the first call that could hold the numbers of one of Raft's, but has none under a known name
     """
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
         self._plan = lru_cache(maxsize=1024)(self._make_plan)
+        # The longest pattern comes first, so that it can make an exception to a shorter one.
+        self._patterns = sorted((key for key in raft.calls if "*" in key), key=len, reverse=True)
         # {(the paper's call, the system's): {the paper's field: the system's}}
         self._used: dict[tuple[str, str], dict[str, list[str]]] = {}
         self._other_calls: dict[str, str] = {}
-        self._spare_entry_fields: list[str] = []
+        self._unread_entry_fields: dict[str, type] = {}
         self.membership_call = ""
         self.unknown_call: str | None = None
 
@@ -78,33 +146,48 @@ class FieldMapping:
         """Return a field of entries that may hold the command if no field is known as that, or else ""."""
         if "command" in self._used.get(("Entry", ""), ()):
             return ""
-        return next(iter(self._spare_entry_fields), "")
+        fields = self._unread_entry_fields
+        return next((path for path in fields if issubclass(fields[path], str | bytes | dict | list)), "")
 
-    def read(
-        self, name: str, fields: Mapping[str, Any], *, has_schema: bool, kind: str | None = None
-    ) -> tuple[str, dict[str, Any]] | None:
-        """Return a message's kind and {the paper's field: value}; None if it is not Raft's. Raises Unreadable.
+    def map(self, call: Call, kind: str | None = None) -> Mapped | None:
+        """Return the paper's fields in a call; None if it is not Raft's. Raises Unreadable.
 
         kind: the kind of the message, if that is known already
         """
-        flat = fields if kind == "Entry" else _flatten(fields)
+        kind = call.kind or kind
+        flat = call.fields if kind == "Entry" else _flatten(call.fields)
         paths = tuple(flat)
+        name = call.name
         if kind is None:
-            for path in _naming_fields(paths):
+            for path in naming_fields(paths):
                 if isinstance(flat[path], str):
                     name = f"{name} {flat[path]:.40}".strip()
-        plan = self._plan(name, kind, paths, tuple(map(type, flat.values())), has_schema)
-        return (plan.kind, plan.read(flat)) if plan else None
+        types = tuple(map(type, flat.values()))
+        plan = self._plan(name, kind, paths, types, call.has_schema, call.is_translated)
+        return Mapped(plan, plan.read(flat), flat) if plan else None
+
+    def has_field(self, call: Call, kind: str, *fields: str) -> bool:
+        """Return whether a call has one of these fields of the paper."""
+        shape = {str(path): type(value) for path, value in _flatten(call.fields).items()}
+        return _Names(self._raft, (call.name, kind), shape, is_translated=False).has(kind, *fields)
 
     def ignores(self, name: str) -> bool:
-        return name in self._raft.calls and self._raft.calls[name] is None
+        key = self._call_key(name)
+        return key is not None and self._raft.calls[key] is None
+
+    def remedy_for_other_call(self, name: str) -> Remedy:
+        """Return what ignores a call, together with the other paths in its folder unless some of those are Raft's."""
+        folder = "".join(name.rpartition("/")[:2])
+        raft_names = [raft_name for _, raft_name in self._used]
+        is_family = bool(raft_names) and not any(raft_name.startswith(folder) for raft_name in raft_names)
+        return Remedy(calls={f"{folder:.100}*" if is_family else name[:100]: None})
 
     def remedy_for_unknown_call(self) -> str:
         """Return what to write if `unknown_call` is Raft's."""
         call = self.unknown_call or ""
         return (
-            f"if {call or 'such a call'} is Raft's, say which it is, as in {_line('calls', call, 'RequestVote')},"
-            f" and which field has its term, as in {_line('fields', 'YOUR_FIELD', 'term')}"
+            f"if {call or 'such a call'} is Raft's, say which it is, as in {Remedy(calls={call: 'RequestVote'})},"
+            " or unpack it with Raft(translate=…)"
         )
 
     def describe(self) -> list[str]:
@@ -116,158 +199,159 @@ class FieldMapping:
                 pairs.append(ours if theirs == [ours] else f"{ours}={'+'.join(theirs) or '(left out)'}")
             title = kind if kind.startswith(name) else f"{kind} ({name})"
             lines.append(f"{title}: {', '.join(pairs) or 'no fields'}")
+        if self._unread_entry_fields:
+            lines.append(f"not compared in entries: {', '.join(self._unread_entry_fields)}")
         if self._other_calls:
             lines.append(f"not Raft's: {', '.join(self._other_calls.values())}")
         return lines
 
+    def _call_key(self, name: str) -> str | None:
+        """Return the key of the user's `calls` that applies to a name."""
+        if name in self._raft.calls:
+            return name
+        for pattern in self._patterns:
+            if re.fullmatch(re.escape(pattern).replace(r"\*", ".*"), name):
+                return pattern
+        return None
+
     def _make_plan(
-        self, name: str, kind: str | None, paths: tuple[str, ...], types: tuple[type, ...], has_schema: bool
-    ) -> _Plan | None:
+        self,
+        name: str,
+        kind: str | None,
+        paths: tuple[str, ...],
+        types: tuple[type, ...],
+        has_schema: bool,
+        is_translated: bool,
+    ) -> Plan | None:
         if not all(isinstance(path, str) for path in paths):
             raise Unreadable("a field's name is no text")
-        scope = "Entry" if kind == "Entry" else name
-        shape = {path: type_ for path, type_ in zip(paths, types, strict=True) if self._meaning(scope, path)}
-        kind = kind or (self._raft.calls[name] if name in self._raft.calls else self._recognise(name, shape))
+        shape = dict(zip(paths, types, strict=True))
+        user_defined = {"call"}
+        if kind is None and (key := self._call_key(name)) is not None:
+            kind = self._raft.calls[key]
+        elif kind is None:
+            kind = _recognise(name, _Names(self._raft, (name,), shape, is_translated=is_translated))
+            user_defined.clear()
         if kind is None:
-            if vocabulary.MEMBERSHIP.search(plain(name)) and not self.ignores(name):
-                self.membership_call = self.membership_call or name
-            if self.unknown_call is None and list(shape.values()).count(int) >= _MIN_NUMBERS:
-                self.unknown_call = name
-            if len(self._other_calls) < _MAX_LISTED_CALLS:
-                self._other_calls.setdefault(name, _show(name, shape))
+            self._note_other_call(name, shape)
             return None
 
-        found = {ours: self._find(scope, shape, kind, ours) for ours in FIELDS[kind]}
-        if kind in _OUTCOMES and not found["term"]:
-            if not shape:
-                return None
-            self._check_no_receipt(scope, shape, _OUTCOMES[kind], found[_OUTCOMES[kind]])
-        self._check_fields(scope, shape, kind, found, has_schema)
-        if kind == "RequestVote" and name not in self._raft.calls:
-            self._check_only_vote(name)
-        if kind == "Entry" and not self._spare_entry_fields:
-            claimed = {path for paths in found.values() for path in paths}
-            self._spare_entry_fields = [
-                path for path in shape if path not in claimed and shape[path] in (str, bytes, dict, list)
-            ]
+        names = _Names(self._raft, (name, kind), shape, is_translated=is_translated)
+        if kind in OUTCOMES and not names.shape:
+            return None
+        found = {ours: names.find(kind, ours) for ours in FIELDS[kind]}
         found = {ours: theirs for ours, theirs in found.items() if theirs or FIELDS[kind][ours].is_required}
-        used = self._used.setdefault((kind, name), {})
         for ours, theirs in found.items():
+            if any(names.is_user_defined(path, ours) for path in theirs):
+                user_defined.add(ours)
+        claimed = {path for theirs in found.values() for path in theirs}
+        unread = tuple(path for path in names.shape if path not in claimed)
+        # A nested message that is not set hides its fields.
+        is_complete = has_schema and NoneType not in types
+        plan = Plan(kind, name, found, unread, frozenset(user_defined), is_complete)
+
+        self._check_fields(plan, names.shape)
+        _check_no_receipt(plan, names.shape)
+        self._note_use(plan, shape)
+        return plan
+
+    def _note_other_call(self, name: str, shape: Shape) -> None:
+        if len(self._other_calls) < _MAX_LISTED:
+            self._other_calls.setdefault(name, _show(name, shape))
+        if self.ignores(name):
+            return
+        if vocabulary.MEMBERSHIP.search(plain(name)):
+            self.membership_call = self.membership_call or name
+        types = list(shape.values())
+        may_hold_numbers = types.count(int) >= _MIN_NUMBERS or bytes in types or dict in types
+        if self.unknown_call is None and (may_hold_numbers or "vote" in plain(name)):
+            self.unknown_call = name
+
+    def _note_use(self, plan: Plan, shape: Shape) -> None:
+        used = self._used.setdefault((plan.kind, plan.name), {})
+        for ours, theirs in plan.paths.items():
             used[ours] = sorted({*used.get(ours, ()), *theirs})
-        return _Plan(kind, found)
+        if plan.kind == "Entry" and len(self._unread_entry_fields) < _MAX_LISTED:
+            self._unread_entry_fields |= {
+                path: shape[path] for path in plan.unread if shape[path] is not NoneType
+            }
 
-    def _meaning(self, scope: str, path: str) -> str | None:
-        """Return the last part of a field's path, or else the user's correction of it."""
-        key = self._correction_key(scope, path)
-        return path.rpartition(".")[2] if key is None else self._raft.fields[key]
+    def _check_fields(self, plan: Plan, shape: Shape) -> None:
+        """Raise Unclear if a field has two sources, or if one that cannot be zero has none."""
+        shown = _show(plan.name or plan.kind, shape)
+        earlier_paths = self._used.get((plan.kind, plan.name), {})
+        for ours, paths in plan.paths.items():
+            if len(paths) > 1 and FIELDS[plan.kind][ours].type is not object:
+                remedy = Remedy(fields={f"{plan.kind}.{vocabulary.closest(ours, paths)}": ours})
+                raise Unclear(
+                    f"in {shown}, both {paths[0]} and {paths[1]} may be {ours}; name the right one, as in {remedy}"
+                )
+            # Only the first piece of a snapshot may say what it covers.
+            is_needed = ours == "term" or (plan.kind == "InstallSnapshot" and not earlier_paths.get(ours))
+            if is_needed and not paths:
+                numbers = [path for path in plan.unread if shape[path] is int]
+                example = vocabulary.closest(ours, numbers or ["YOUR_FIELD"])
+                # A system has one word for a term in all its calls, but its other words may differ in meaning.
+                key = example.rpartition(".")[2] if ours == "term" else f"{plan.kind}.{example}"
+                raise Unclear(
+                    f"no field of {shown} is known as {ours} of {plan.kind}; name it, as in"
+                    f" {Remedy(fields={key: ours})}, or compute it with Raft(translate=…)"
+                )
 
-    def _correction_key(self, scope: str, path: str) -> str | None:
-        keys = (f"{scope}.{path}", path, path.rpartition(".")[2])
-        return next((key for key in keys if key in self._raft.fields), None)
 
-    def _find(self, scope: str, shape: Shape, kind: str, ours: str) -> list[str]:
-        """Return the outermost fields that may be the paper's field `ours`."""
-        aliases = FIELDS[kind][ours].aliases
-        matches = [path for path in shape if re.fullmatch(aliases, plain(self._meaning(scope, path) or ""))]
-        depth = min((path.count(".") for path in matches), default=0)
-        return sorted(path for path in matches if path.count(".") == depth)
+def _recognise(name: str, names: _Names) -> str | None:
+    """Return the kind of a message that answers no known request; None if it is not Raft's. Raises Unclear."""
+    has_position = names.has("AppendEntries", "prev_log_index", "prev_log_term")
+    if not (has_position or names.has("RequestVote", "term", "last_log_term")):
+        return None
 
-    def _recognise(self, name: str, shape: Shape) -> str | None:
-        """Return the kind of a message that answers no known request; None if it is not Raft's."""
-
-        def has(kind: str, *fields: str) -> bool:
-            return any(self._find(name, shape, kind, ours) for ours in fields)
-
-        terms = self._find(name, shape, "Heartbeat", "term")
-        # In an envelope, the field around the term names the call.
-        title = plain(name + "".join(terms))
-        names = " ".join(plain(self._meaning(name, path) or "") for path in shape)
-        is_vote = "vote" in title or "candidate" in names or "grant" in names
-        is_snapshot = "snapshot" in title or "lastinclude" in names
-        is_reply = has("RequestVoteReply", "vote_granted") or re.search("reply|resp|result", title)
-        has_position = has("AppendEntries", "prev_log_index", "prev_log_term")
-        if not (terms or has_position or has("RequestVote", "last_log_term")):
+    # In an envelope, the field around the term names the call.
+    title = plain(name + "".join(names.find("Heartbeat", "term")))
+    words = " ".join(names.meanings.values())
+    is_snapshot = "snapshot" in title or "lastinclude" in words
+    is_reply = names.has("RequestVoteReply", "vote_granted") or re.search("reply|resp|result", title)
+    kind = None
+    if vocabulary.OTHER_CALL.search(title) and not has_position:
+        # A name such as TransferSnapshot points both ways.
+        if not (is_snapshot or "vote" in title or "append" in title):
             return None
-        if vocabulary.OTHER_CALL.search(title) and not has_position:
-            return None
+    elif has_position or "append" in title or names.has("AppendEntries", "entries"):
+        kind = "AppendEntries"
+    elif is_snapshot:
+        kind = "InstallSnapshot"
+    elif "vote" in title or "candidate" in words or "grant" in words:
+        kind = "PreVote" if "prevote" in title else "RequestVote"
+    elif names.has("AppendEntriesReply", "success", "match_index"):
+        kind = "AppendEntries"
+    elif "heartbeat" in title and "leader" in words and not is_reply:
+        kind = "Heartbeat"
 
-        if has_position or "append" in title or has("AppendEntries", "entries"):
-            kind = "AppendEntries"
-        elif is_snapshot:
-            kind = "InstallSnapshot"
-        elif is_vote:
-            kind = "PreVote" if "prevote" in title else "RequestVote"
-        elif has("AppendEntriesReply", "success", "match_index"):
-            kind = "AppendEntries"
-        elif "heartbeat" in title and "leader" in names and not is_reply:
-            kind = "Heartbeat"
-        else:
+    if kind is None:
+        raise Unclear(
+            f"it is unclear which call {_show(name, names.shape)} is; write {Remedy(calls={name: None})} to ignore it,"
+            f" or in place of None one of {', '.join(vocabulary.CALLS)}; if it carries several of these, tell them"
+            " apart with Raft(translate=…)"
+        )
+    return f"{kind}Reply" if is_reply else kind
+
+
+def _check_no_receipt(plan: Plan, shape: Shape) -> None:
+    """Raise Unclear if a reply without a term, such as {"ok": true}, may only say that the request has arrived."""
+    outcome = OUTCOMES.get(plan.kind)
+    if outcome is None or "term" in plan.paths or outcome in plan.user_defined:
+        return
+    for path in plan.paths[outcome]:
+        if "grant" not in plain(path):
             raise Unclear(
-                f"it is unclear which call {_show(name, shape)} is; write {_line('calls', name, None)} to ignore it,"
-                f" or in place of None one of {', '.join(vocabulary.CALLS)}"
+                f"the reply {_show(plan.name, shape)} has no term, so it may only confirm a receipt;"
+                f" if it is Raft's reply, write {Remedy(fields={f'{plan.kind}.{path}': outcome})},"
+                f" or if Raft's reply is a call of its own, {without_replies(plan.name)}"
             )
-        return f"{kind}Reply" if is_reply else kind
-
-    def _check_fields(
-        self, scope: str, shape: Shape, kind: str, found: Mapping[str, list[str]], has_schema: bool
-    ) -> None:
-        """Raise Unclear unless each field that the rules need has one source."""
-        shown = _show(scope or kind, shape)
-        claimed = {path for paths in found.values() for path in paths}
-        parents = {"", *(path.rpartition(".")[0] for path in claimed)}
-        spare = [path for path in shape if path not in claimed and path.rpartition(".")[0] in parents]
-
-        for ours, field in FIELDS[kind].items():
-            paths = found[ours]
-            if len(paths) > 1 and field.type is not object:
-                raise Unclear(
-                    f"in {shown}, both {paths[0]} and {paths[1]} may be {ours}; ignore one of them,"
-                    f" as in {_line('fields', f'{scope}.{paths[1]}'.lstrip('.'), None)}"
-                )
-            if paths or not field.is_required:
-                continue
-            # Without a schema, a sender may leave out a zero. That is believed if no other field can be meant.
-            candidates = [path for path in spare if shape[path] is field.type]
-            if field.type is not list:
-                candidates += [path for path in spare if shape[path] is str and not _naming_fields((path,))]
-            if has_schema or candidates or ours == "term":
-                example = next(iter(candidates), "YOUR_FIELD")
-                remedy = f"name it, as in {_line('fields', example, ours)}"
-                if candidates and not has_schema:
-                    remedy += f", or if it is left out when zero, write {_line('fields', example, None)}"
-                raise Unclear(f"no field of {shown} is known as {ours} of {kind}; {remedy}")
-
-        if kind == "RequestVote" and not found["is_pre_vote"]:
-            for path in spare:
-                if shape[path] is bool and not vocabulary.OTHER_VOTE_FLAG.fullmatch(plain(path)):
-                    raise Unclear(
-                        f"in {shown}, {path} may mark a pre-vote; write {_line('fields', path, 'is_pre_vote')},"
-                        f" or else {_line('fields', path, None)}"
-                    )
-
-    def _check_no_receipt(self, scope: str, shape: Shape, outcome: str, paths: list[str]) -> None:
-        """Raise Unclear if a reply without a term, such as {"ok": true}, may only say that the request has arrived."""
-        for path in paths:
-            if "grant" not in plain(path) and self._correction_key(scope, path) is None:
-                raise Unclear(
-                    f"the reply {_show(scope, shape)} has no term, so it may only confirm a receipt;"
-                    f" if it is Raft's reply, write {_line('fields', path, outcome)},"
-                    f" or if Raft's reply is a call of its own, {_line('fields', path, None)}"
-                )
-
-    def _check_only_vote(self, name: str) -> None:
-        """Raise Unclear if another call also asks for votes. A path may have a node's number, which does not count."""
-        for kind, other in self._used:
-            if kind == "RequestVote" and re.sub(r"\d", "", other) != re.sub(r"\d", "", name):
-                raise Unclear(
-                    f"both {other} and {name} ask for votes; say which is the pre-vote,"
-                    f" as in {_line('calls', other, 'PreVote')}"
-                )
 
 
 def _flatten(fields: Mapping[str, Any], depth: int = 0) -> Mapping[str, Any]:
     """Return the fields together with those nested in them, which get paths such as "header.term"."""
-    if depth == _MAX_DEPTH or dict not in map(type, fields.values()):
+    if depth == _MAX_DEPTH:
         return fields
     flat = dict(fields)
     for name, value in fields.items():
@@ -277,29 +361,35 @@ def _flatten(fields: Mapping[str, Any], depth: int = 0) -> Mapping[str, Any]:
 
 
 @lru_cache(maxsize=1024)
-def _naming_fields(paths: tuple[str, ...]) -> list[str]:
+def naming_fields(paths: tuple[str, ...]) -> list[str]:
+    """Return the fields that may say which call a message is."""
     return [path for path in paths if vocabulary.NAMING_FIELD.fullmatch(plain(str(path)))]
 
 
-def _convert(value: object, expected: type, path: str) -> object:
+def as_number(value: object) -> int | None:
+    """Return the whole number that a value stands for, if any. protobuf's JSON has long numbers as texts."""
+    is_digits = isinstance(value, str) and re.fullmatch(r"-?[0-9]{1,20}", value)
+    is_whole = isinstance(value, float) and value.is_integer()
+    if isinstance(value, str | float) and (is_digits or is_whole):
+        value = int(value)
+    if not isinstance(value, int) or isinstance(value, bool) or not -(2**63) <= value < 2**64:
+        return None
+    return -1 if value in _UNSIGNED_MINUS_ONE else int(value)
+
+
+def _convert(value: Any, expected: type, path: str, ours: str) -> object:
     """Return a value as the type that the paper has, if no meaning is lost. Raises Unclear."""
-    if value is None:
-        return expected()
-    if expected is int and isinstance(value, str) and re.fullmatch(r"-?[0-9]{1,20}", value):
-        return int(value)  # protobuf's JSON has long numbers as texts
+    if expected is int and (number := as_number(value)) is not None:
+        return number
     if expected is bool and value in (0, 1):
         return bool(value)
-    if expected is list and isinstance(value, dict):
-        return [value]
+    if expected is list:
+        return [value] if isinstance(value, dict) else value
     raise Unclear(
-        f"{path} has the type {type(value).__name__}, not {expected.__name__};"
-        f" ignore it with {_line('fields', path, None)}, or convert it with Raft(decode=…)"
+        f"{path} is read as {ours}, but its value is no {expected.__name__};"
+        f" ignore it with {Remedy(fields={path: None})}, or convert it with Raft(translate=…)"
     )
 
 
 def _show(name: str, shape: Shape) -> str:
     return f"{name:.60}({', '.join(shape):.300})"
-
-
-def _line(argument: str, theirs: str, ours: str | None) -> str:
-    return f"Raft(…, {argument}={{{json.dumps(theirs)}: {json.dumps(ours) if ours else None}}})"

@@ -23,6 +23,8 @@ _INTERVAL_S = 0.05
 _INTERCEPTING_INTERVAL_S = 0.005
 # The rules hold a whole recording in memory, so that of a long run ends at this size.
 MAX_STORED_BYTES = 2**28
+# If nodes have sent only unreadable traffic for this long, it is probably Raft's. Otherwise it would still be a gap.
+_MAX_UNREADABLE_NS = 3 * 10**9
 
 
 class RaftRecorder:
@@ -33,7 +35,7 @@ class RaftRecorder:
 
     def __init__(self, declaration: Declaration, folder: Path) -> None:
         self.nodes = list(declaration.ports)
-        self.voters = declaration.voters
+        self._has_decode = declaration.raft.decode is not None
         self._lines: list[Line] = []
         self.transcript = Transcript(declaration, self._lines.append)
         self._path = folder / _FILE
@@ -42,6 +44,10 @@ class RaftRecorder:
         self._failed_take: Callable[..., Awaitable[Any]] | None = None
         self._following: asyncio.Task[None] | None = None
         self._reading = asyncio.Lock()
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        return self.transcript.voters.current()
 
     def start(self, take: Callable[..., Awaitable[Any]]) -> None:
         """Begin to record. `take` returns the next batch of a capture. During a scenario, it gets `orders`."""
@@ -77,19 +83,47 @@ class RaftRecorder:
         transcript = self.transcript
         if transcript.refusal:
             raise ClusterError(f"Raft: {transcript.refusal}")
-        if not expects_messages or transcript.message_count:
+        if transcript.message_count:
             return
-        if transcript.gaps:
+        unreadable = transcript.unreadable
+        if unreadable and transcript.until_ns - unreadable.time_ns > _MAX_UNREADABLE_NS:
             raise ClusterError(f"Raft: {self.summary()}")
-        if transcript.mapping.unknown_call is not None:
-            raise ClusterError(f"Raft: {self.summary()}; {transcript.mapping.remedy_for_unknown_call()}")
+        if expects_messages and self._why_unread():
+            raise ClusterError(f"Raft: {self.summary()}")
+
+    async def is_confirmed(self) -> bool:
+        """Return whether further messages would add nothing to `check_confirmed`."""
+        await self.catch_up()
+        return (
+            len(self.voters) == 1 or self.transcript.obstacle() is not None or self.transcript.is_confirmed()
+        )
+
+    def check_confirmed(self) -> None:
+        """Raise ClusterError unless the messages fit what has happened: a node leads, and operations have succeeded."""
+        if len(self.voters) == 1:
+            return
+        if reason := self.transcript.obstacle() or self.transcript.misfit():
+            raise ClusterError(f"Raft: {reason}")
+        if not self.transcript.message_count:
+            hint = "" if self._why_unread() else "; the nodes must use TCP, and dial each other's `address`"
+            raise ClusterError(f"Raft: operations succeed, but {self.summary()}{hint}")
 
     def summary(self) -> str:
         """Say what has been read, for a user who waits for a leader."""
         transcript = self.transcript
-        reasons = [gap.reason for gap in transcript.gaps.values()]
         count = f"{transcript.message_count or 'no'} messages of Raft were read between the nodes"
-        return "; ".join([count, *reasons[:1], *transcript.mapping.describe()])
+        return "; ".join(filter(None, [count, *transcript.mapping.describe(), self._why_unread()]))
+
+    def _why_unread(self) -> str | None:
+        """Return what may hide Raft's messages, with a remedy."""
+        transcript = self.transcript
+        if gap := next(iter(transcript.gaps.values()), transcript.unreadable):
+            return gap.reason
+        if transcript.mapping.unknown_call is not None:
+            return transcript.mapping.remedy_for_unknown_call()
+        if self._has_decode and transcript.byte_count and not transcript.call_count:
+            return f"`decode` found no message in {transcript.byte_count:,} bytes; check where a message ends"
+        return None
 
     @contextlib.asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import json
-from bisect import bisect_right
-from collections import defaultdict, deque
+from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
 from crosswind._raft_messages import AppendEntries, End, Gap, Line, Message, Setup
 from crosswind.clusters.machine import capture
 from crosswind.clusters.wire.bodies import Bodies
+from crosswind.clusters.wire.confirmation import misfits
+from crosswind.clusters.wire.confirmation.samples import Samples
 from crosswind.clusters.wire.conversation import Conversation, DuplexConversation, Read
 from crosswind.clusters.wire.declaration import Declaration
 from crosswind.clusters.wire.decoders.call import Call, Decoder, Unreadable
 from crosswind.clusters.wire.interception import Interception
 from crosswind.clusters.wire.mapping import FieldMapping, Unclear
+from crosswind.clusters.wire.participants import Boots, Signatures, Voters
+from crosswind.clusters.wire.translation import translated
 
 # One gap is enough to make a recording incomplete. More only help to find the cause.
 _MAX_GAPS = 100
@@ -37,17 +40,20 @@ class _Connection:
 
     caller:      "" while it is not known
     decoder:     None once the connection is unreadable
-    accepted_ns: when the server was first reached. A cut can delay that until the server has restarted
+    accepted_ns: when the server was reached, if it was. A cut can delay that until the server has restarted
+    is_signed:   whether the caller is known only by what it calls itself
     """
 
     number: int
     caller: str
     server: str
+    port: int
     opened_ns: int
     reports_passing: bool
     decoder: Decoder | None
     conversation: Conversation
     accepted_ns: int | None = None
+    is_signed: bool = False
     directions: tuple[_Direction, _Direction] = field(default_factory=lambda: (_Direction(), _Direction()))
 
 
@@ -66,6 +72,7 @@ class Transcript:
     write:   gets each message and each gap
     names:   {what the capture calls a node, such as its address: the node}
     refusal: the first reason why the user must change the declaration
+    unreadable: the first traffic that could not be read. Its sender is "" if it may have been a client's
     interception: during a scenario, it learns of each message as soon as that is seen
     """
 
@@ -76,17 +83,24 @@ class Transcript:
         self.mapping = FieldMapping(declaration.raft)
         self.gaps: dict[tuple[str, str, str], Gap] = {}
         self.refusal: str | None = None
+        self.unreadable: Gap | None = None
+        self.voters = Voters(declaration)
+        self.byte_count = 0
+        self.call_count = 0
         self.message_count = 0
         self.until_ns = 0
         self.interception: Interception | None = None
         self._bodies = Bodies(declaration.raft, self.mapping)
         self._connections: dict[int, _Connection] = {}
-        self._starts_ns: dict[str, list[int]] = defaultdict(list)
-        self._signers: dict[str | None, set[str]] = defaultdict(set)
+        self._samples = Samples()
+        self._boots = Boots()
+        self._signatures = Signatures()
+        # The ports on which Raft's messages have come from callers that the proxy could not identify.
+        self._anonymous_ports: set[int] = set()
         self._claim: _Claim | None = None
 
     def note_start(self, node: str, time_ns: int) -> None:
-        self._starts_ns[node].append(time_ns)
+        self._boots.note_start(node, time_ns)
 
     def note_gap(self, time_ns: int, reason: str, sender: str = "", receiver: str = "") -> None:
         key = (reason, sender, receiver)
@@ -101,8 +115,22 @@ class Transcript:
         claim = self._claim
         if claim is None or self.until_ns - claim.seen_ns > silence_s * 1e9:
             return None
-        has_restarted = self._boot(claim.node, claim.seen_ns) < len(self._starts_ns[claim.node])
+        has_restarted = self._boots.at(claim.node, claim.seen_ns) < self._boots.latest(claim.node)
         return None if has_restarted else claim.node
+
+    def obstacle(self) -> str | None:
+        """Return why some of the nodes' traffic cannot be read. No checker of Raft can pass after that."""
+        return self.refusal or (
+            self.unreadable.reason if self.unreadable and self.unreadable.sender else None
+        )
+
+    def misfit(self) -> str | None:
+        """Return why the messages so far contradict the mapping, with a remedy."""
+        return misfits.describe_misfits(self._samples, self._declaration.raft)
+
+    def is_confirmed(self) -> bool:
+        """Return whether the messages have shown how entries are replicated, and fit the mapping."""
+        return misfits.shows_replication(self._samples) and self.misfit() is None
 
     def feed(self, batch: capture.Batch) -> None:
         for kind, number, is_reply, time_ns, payload in capture.events(batch):
@@ -128,13 +156,19 @@ class Transcript:
             yield from self._waiting(connection)
         if self._bodies.operation_error:
             yield Gap(0, self._bodies.operation_error)
+        misfit = self.misfit()
+        if problem := self.obstacle() or misfit:
+            # The mapping is shown even if a violation that clients saw leads the report.
+            notes = (*notes, f"to correct: {problem}")
         yield Setup(
-            self._declaration.voters,
+            self.voters.current(),
             fixed_members=self._declaration.raft.fixed_members,
             tells_operations=bool(self._declaration.raft.operation) and not self._bodies.operation_error,
-            mapping=(*self.mapping.describe(), *notes),
+            mapping=(*self.mapping.describe(), *self.voters.describe(), *notes),
             membership_call=self.mapping.membership_call,
             unread_field=self.mapping.unread_field,
+            misfit=misfit or "",
+            unseen_fields=misfits.unseen_fields(self._samples),
         )
         yield End(self.until_ns)
 
@@ -149,11 +183,16 @@ class Transcript:
                 number,
                 self.names.get(caller, ""),
                 server,
+                port,
                 time_ns,
                 reports_passing,
                 self._declaration.new_decoder(),
                 self._new_conversation(),
+                # A sniffer reports a connection again when the server accepts it.
+                accepted_ns=None if reports_passing else time_ns,
             )
+            if caller:
+                self.voters.note_dial(server, port)
 
     def _new_conversation(self) -> Conversation:
         raft = self._declaration.raft
@@ -162,15 +201,20 @@ class Transcript:
         return Conversation(self.mapping, self._bodies, in_order=raft.in_order)
 
     def _decode(self, connection: _Connection, is_reply: bool, time_ns: int, data: bytes) -> None:
+        if is_reply:
+            self.voters.note_answer(connection.server, connection.port)
         if connection.decoder is None:
             return
         direction = connection.directions[is_reply]
         start = direction.seen_bytes
         earlier_count = len(direction.waiting)
         direction.seen_bytes += len(data)
+        self.byte_count += len(data)
         try:
             for call in connection.decoder.feed(is_reply, data):
-                self._read(connection, is_reply, time_ns, call)
+                self.call_count += 1
+                for message in self._translate(connection, is_reply, time_ns, call):
+                    self._read(connection, is_reply, time_ns, message)
         except Unreadable as error:
             connection.decoder = None
             self._note_unreadable(connection, time_ns, error)
@@ -186,6 +230,18 @@ class Transcript:
         if self.interception:
             self.interception.note_closed(connection.number)
 
+    def _translate(self, connection: _Connection, is_reply: bool, time_ns: int, call: Call) -> list[Call]:
+        translate = self._declaration.raft.translate
+        lacks_definition = bool(call.problem) and not call.metadata
+        if translate is None or lacks_definition or self.mapping.ignores(call.name):
+            return [call]
+        try:
+            if messages := translated(translate, is_reply, call):
+                return messages
+        except Unclear as error:
+            self._note_unreadable(connection, time_ns, error)
+        return [replace(call, fields={}, problem="", is_ignored=True)]
+
     def _read(self, connection: _Connection, is_reply: bool, time_ns: int, call: Call) -> None:
         try:
             read = connection.conversation.read(is_reply, call)
@@ -193,9 +249,11 @@ class Transcript:
             self._note_unreadable(connection, time_ns, error)
             return
         if read is None:
+            if not is_reply and not self.mapping.ignores(call.name):
+                self._samples.add_other(connection.caller, call)
             return
         if not is_reply:
-            self._identify_caller(connection, read.signature)
+            self._identify_caller(connection, read)
         if not connection.caller:
             reason = "a caller closed its connection before it could be identified"
             self.note_gap(time_ns, reason, receiver=connection.server)
@@ -204,7 +262,11 @@ class Transcript:
             return
 
         self.message_count += 1
-        self._follow_leader(connection.server if is_reply else connection.caller, read, time_ns)
+        self.voters.note_message(connection.caller, connection.server, connection.port)
+        sender = connection.server if is_reply else connection.caller
+        receiver = connection.caller if is_reply else connection.server
+        self._samples.add(sender, receiver, is_reply, call, read)
+        self._follow_leader(sender, read, time_ns)
         direction = connection.directions[is_reply]
         if connection.reports_passing:
             direction.waiting.append((direction.seen_bytes, time_ns, read))
@@ -212,21 +274,26 @@ class Transcript:
             self._write(self._message(connection, is_reply, read, time_ns, None))
 
     def _note_unreadable(self, connection: _Connection, time_ns: int, error: Exception) -> None:
+        if self.unreadable is None or (connection.caller and not self.unreadable.sender):
+            self.unreadable = Gap(time_ns, str(error), connection.caller, connection.server)
         if isinstance(error, Unclear):
             self.refusal = self.refusal or str(error)
-        elif not connection.caller:  # It is a client. A format of the nodes also comes from known callers.
-            return
+        elif not connection.caller and connection.port not in self._anonymous_ports:
+            return  # It is a client, because the nodes keep their connections open until they are identified.
         self.note_gap(time_ns, str(error), connection.caller, connection.server)
 
-    def _identify_caller(self, connection: _Connection, signature: str | None) -> None:
+    def _identify_caller(self, connection: _Connection, read: Read) -> None:
         """Learn what each node calls itself, and use that for a caller that the proxy could not identify."""
-        if signature is None:
+        if not connection.caller:
+            self._anonymous_ports.add(connection.port)
+        signature = read.signature
+        if signature is None or connection.is_signed:
             return
         if connection.caller:
-            self._signers[signature].add(connection.caller)
-        # If all nodes have the same signature so far, the system may never set that field.
-        elif len(self._signers[signature]) == 1 and (signature != "[]" or len(self._signers) > 1):
-            (connection.caller,) = self._signers[signature]
+            self._signatures.note(read.kind, connection.caller, signature)
+        elif signer := self._signatures.signer(read.kind, signature):
+            connection.caller = signer
+            connection.is_signed = True
 
     def _follow_leader(self, sender: str, read: Read, time_ns: int) -> None:
         body = read.body
@@ -255,11 +322,9 @@ class Transcript:
     def _message(
         self, connection: _Connection, is_reply: bool, read: Read, seen_ns: int, passed_ns: int | None
     ) -> Message:
-        caller = (connection.caller, self._boot(connection.caller, connection.opened_ns))
-        server = (
-            connection.server,
-            self._boot(connection.server, connection.accepted_ns or connection.opened_ns),
-        )
+        boot_of_caller = self._boots.shortly_before if connection.is_signed else self._boots.at
+        caller = (connection.caller, boot_of_caller(connection.caller, connection.opened_ns))
+        server = (connection.server, self._boots.at(connection.server, connection.accepted_ns))
         (sender, sender_boot), (receiver, receiver_boot) = (server, caller) if is_reply else (caller, server)
         return Message(
             sender,
@@ -272,6 +337,3 @@ class Transcript:
             sender_boot,
             receiver_boot,
         )
-
-    def _boot(self, node: str, time_ns: int) -> int:
-        return bisect_right(self._starts_ns[node], time_ns)

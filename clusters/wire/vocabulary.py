@@ -1,11 +1,13 @@
 """The paper's calls and fields, and what implementations usually call them.
 
-These names only propose a mapping. The run prints it, and the user can correct it.
+These names only propose a mapping. The messages' behaviour must confirm it, and the user can correct it.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from difflib import SequenceMatcher
 from typing import NamedTuple
 
 
@@ -26,9 +28,10 @@ TERM = Field(int, "(current|cur|curr|leader|candidate|reply|voter|follower)?term
 _REPLY_TERM = TERM._replace(is_required=False)
 _SUCCESS = Field(bool, "(is)?(success|successful|succeeded|succ|ok|accept|accepted)")
 _PRE_VOTE = Field(bool, "(is)?prevote", False)
+_REPLIER = Field(object, "(voter|follower|sender|from|src)(id|name|addr|address)?", False)
 _REQUEST = {
     "term": TERM,
-    "sender": Field(object, "(leader|candidate|sender|from|node)(id|name|addr|address)?|id|addr", False),
+    "sender": Field(object, "(leader|candidate|sender|from|src|node)(id|name|addr|address)?|id|addr", False),
     "group": Field(object, "(raft)?(group|shard|region|partition)(id)?", False),
 }
 _VOTE = _REQUEST | {
@@ -38,6 +41,7 @@ _VOTE = _REQUEST | {
 }
 _VOTE_REPLY = {
     "term": _REPLY_TERM,
+    "sender": _REPLIER,
     "vote_granted": Field(bool, f"(is)?(pre)?(vote)?grant(ed)?|voted?|{_SUCCESS.aliases}"),
     "is_pre_vote": _PRE_VOTE,
 }
@@ -57,6 +61,7 @@ FIELDS: dict[str, dict[str, Field]] = {
     },
     "AppendEntriesReply": {
         "term": _REPLY_TERM,
+        "sender": _REPLIER,
         "success": _SUCCESS,
         "match_index": Field(int, "match(ed)?index", False),
     },
@@ -69,20 +74,53 @@ FIELDS: dict[str, dict[str, Field]] = {
     },
     "InstallSnapshotReply": {"term": _REPLY_TERM, "success": _SUCCESS._replace(is_required=False)},
     "Entry": {
-        "term": Field(int, "(log|entry)?term"),
+        "term": Field(int, "(log|entry|current)?term"),
         "index": Field(int, "(log|entry)?index", False),
         "type": Field(object, "(log|entry)?(type|kind)", False),
         "configuration": Field(object, "conf(ig|iguration)?(change)?|members(hip)?(change)?", False),
-        "command": Field(object, "command|cmd|data|payload|op|operation|action|key|value|val", False),
+        "command": Field(
+            object, "command|cmd|data|payload|op|operation|action|method|args|key|value|val", False
+        ),
     },
 }
 CALLS = tuple(kind for kind in FIELDS if kind != "Entry")
+# {a reply: its field that says yes or no}
+OUTCOMES = {
+    "RequestVoteReply": "vote_granted",
+    "PreVoteReply": "vote_granted",
+    "AppendEntriesReply": "success",
+}
 
 # A field whose text is part of the call's name, as in {"type": "vote", …}.
 NAMING_FIELD = re.compile("(msg|message|rpc|vote)?(type|kind|method)|rpc")
-# Flags of a vote that do not make it a pre-vote.
-OTHER_VOTE_FLAG = re.compile(".*(transfer|force|disrupt).*")
+# A nested field whose parent is part of its name, as in {"prevLog": {"index": 7, "term": 2}}.
+POSITION = re.compile("(prev(log)?|last(log|entry|included))(index|term)")
 # Calls that may have a term, but neither elect nor replicate.
 OTHER_CALL = re.compile("timeoutnow|transfer|readindex|status|forward|propose")
 # Calls, and types of entries, that change the members.
 MEMBERSHIP = re.compile("conf(ig|change)|member|join|(add|remove)(peer|server|node|voter|learner)")
+
+# {the last word of a paper's field: parts of other names for it}. They only order what a message proposes to the user.
+HINTS = {
+    "term": re.compile("term|epoch|view|ballot|generation"),
+    "index": re.compile("index|len|offset|pos|slot|tip"),
+    "commit": re.compile("commit|decided|stable|watermark"),
+    "vote": re.compile("pre|type|kind|phase|stage|dry|mode"),
+    "success": re.compile(
+        "result|status|outcome|code|answer|decision|reject|refus|den[iy]|fail|err|succe|grant|accept|agree|^(ok|vote|n?ack)$"
+    ),
+}
+
+
+def closest(ours: str, paths: Sequence[str]) -> str:
+    """Return the field whose name is most like that of the paper's field."""
+    hint = HINTS.get(ours.rpartition("_")[2])
+
+    def likeness(path: str) -> tuple[int, float]:
+        name = plain(path.rpartition(".")[2])
+        hint_rank = 0
+        if hint and hint.search(name):
+            hint_rank = 2 if ours == "term" and hint.fullmatch(name) else 1
+        return hint_rank, SequenceMatcher(None, plain(ours), name).ratio()
+
+    return max(paths, key=likeness)

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from crosswind._log import waiting_for
+from crosswind._polling import until
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.durability import Commits, hides_losses
 from crosswind.clusters.user.base import Described
@@ -28,6 +29,10 @@ from crosswind.workloads import TRANSACTIONAL
 from crosswind.workloads.deleting import Deleting
 from crosswind.workloads.keyed import Keyed
 from crosswind.workloads.own import OwnWorkload
+
+# So many further rehearsals may be needed until each field of Raft's messages has been other than zero.
+_CONFIRMING_ROUNDS = 6
+_CONFIRMING_POLL_S = 0.05
 
 
 class AroundLoad:
@@ -108,6 +113,7 @@ class AroundLoad:
         for load in self._roll_calls:
             with waiting_for(f"each operation of {load.workload.name} to succeed once"):
                 await self._rehearse(load, deadline_s)
+        await self._confirm_raft_mapping(deadline_s)
         if self._has_several_workloads:
             with waiting_for("the check that the workloads keep their data apart"):
                 await expect_apart(self._roll_calls, deadline_s)
@@ -116,6 +122,24 @@ class AroundLoad:
         await _run_concurrently(
             self._prepare_keys(load, roll_call) for load, roll_call in self._roll_calls.items()
         )
+
+    async def _confirm_raft_mapping(self, deadline_s: float) -> None:
+        """Make sure that Raft's messages are read correctly, before a fault could explain them. Raises ClusterError."""
+        recorder = self._cluster.raft_recorder
+        if recorder is None:
+            return
+        # A leader may send its entries and its commit index only with the next heartbeat.
+        heartbeat_s = self._cluster.leader_deadline_s / _CONFIRMING_ROUNDS
+        for _ in range(_CONFIRMING_ROUNDS):
+            is_confirmed: bool = await until(
+                recorder.is_confirmed, heartbeat_s, _CONFIRMING_POLL_S, what="Raft's first entries"
+            )
+            if is_confirmed:
+                break
+            # JSON may leave out zeros, so a field may occur only once the log has a few entries.
+            await self._rehearse(next(iter(self._roll_calls)), deadline_s)
+        await recorder.catch_up()
+        recorder.check_confirmed()
 
     async def _rehearse(self, load: Load, deadline_s: float) -> None:
         if not self._has_several_workloads:

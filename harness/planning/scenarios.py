@@ -36,7 +36,8 @@ def check_voters(faults: Iterable[Nemesis], voter_count: int) -> None:
         if declared(fault).is_scenario and voter_count != VOTERS:
             raise PlanError.about(
                 f"--nemesis={fault.name}",
-                f"a scenario needs exactly {VOTERS} voters, and the cluster has {voter_count}; use --nodes={VOTERS}",
+                f"a scenario needs exactly {VOTERS} voters, and the cluster has {voter_count}; use --nodes={VOTERS},"
+                " or list the voters in Raft(voters=…)",
             )
 
 

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 MAX_MESSAGE_BYTES = 2**27
+# With this size of its window, zlib takes either header.
+GZIP_OR_DEFLATE = 32 + zlib.MAX_WBITS
+# The keys of a call's metadata. Like HTTP/2's pseudo-headers, they begin with a colon.
+STATUS = ":status"
+QUERY = ":query"
+BODY = ":body"
 
 
 class Unreadable(Exception):
@@ -23,6 +30,12 @@ class Call:
     has_schema: whether `fields` also has the fields that the sender left out
     is_error:   whether the reply reports that the call failed
     problem:    why this one message has no fields, although the connection can be read further
+    metadata:   what HTTP tells besides the fields. Only the user's `translate` reads it
+
+    The rest is set by the translation:
+    is_translated: whether it has changed the fields
+    kind:          which of the paper's messages this is, if it has said so
+    is_ignored:    whether it has found no message. The call then only keeps the requests and replies in step
     """
 
     name: str
@@ -32,6 +45,14 @@ class Call:
     has_schema: bool = True
     is_error: bool = False
     problem: str = ""
+    metadata: Mapping[str, Any] = field(default_factory=dict)
+    is_translated: bool = False
+    kind: str | None = None
+    is_ignored: bool = False
+
+
+class Typed:
+    """A value that its format has sent with the name of its type. That is the name of its class."""
 
 
 class Decoder(Protocol):

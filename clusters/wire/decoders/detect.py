@@ -17,6 +17,10 @@ if TYPE_CHECKING:
 
 # Enough to tell the formats apart, and less than any call of Raft.
 _FIRST_BYTES = 14
+# How HTTP, hashicorp/raft and gob may begin. A shorter message of any other format must not go unnoticed.
+_KNOWN_BEGINNING = re.compile(
+    rb"[A-Z]{0,7}|[A-Z]{3,7} ([/h*].*)?|[\x00-\x04][\x81-\x8f].*|.([\x7f\xff].*)?", re.DOTALL
+)
 
 
 class AnyFormat:
@@ -34,7 +38,7 @@ class AnyFormat:
         self._early[is_reply].extend(data)
         request, greeting = self._early
         check_size(len(greeting))
-        if len(request) < _FIRST_BYTES:
+        if len(request) < _FIRST_BYTES and _KNOWN_BEGINNING.fullmatch(request):
             return
         self._decoder = self._choose(bytes(request[:_FIRST_BYTES]))
         if greeting and list(self._decoder.feed(True, bytes(greeting))):

@@ -10,9 +10,10 @@ import re
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
-from crosswind.clusters.wire.decoders.call import Call, Unreadable, check_size
+from crosswind.clusters.wire.decoders.call import Call, Typed, Unreadable, check_size
 
 _MALFORMED = "a message is not valid gob"
 _MAX_HANDSHAKE_BYTES = 4096
@@ -166,7 +167,12 @@ class Gob:
             return None
         type_id = self._type_id()
         self._uint()  # the value's length
-        return self._whole_value(type_id)
+        value = self._whole_value(type_id)
+        # Put{Key: "x"} and Delete{Key: "x"} differ only in their types. A program's own types have a package's name.
+        base: type = type(value)
+        if b"." in type_name and base in (dict, list, str, bytes, int):
+            return _typed_class(type_name, base)(value)
+        return value
 
     def _scalar(self, type_id: int) -> Any:
         if type_id == _INT:
@@ -203,6 +209,12 @@ class Gob:
         if self._position > self._frame_end:
             raise Unreadable(_MALFORMED)
         return self._buffer[start : self._position]
+
+
+@lru_cache(maxsize=256)
+def _typed_class(type_name: bytes, base: type) -> type:
+    name = re.sub(rb"\W", b"", type_name.rpartition(b".")[2])
+    return type(name.decode(), (base, Typed), {})
 
 
 class NetRpc:

@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING
 import hpack
 
 from crosswind.clusters.proxies.http2 import CLIENT_PREFACE, DATA, END_HEADERS, HEADER_BYTES, HEADERS
-from crosswind.clusters.wire.decoders.call import MAX_MESSAGE_BYTES, Call, Unreadable, check_size
+from crosswind.clusters.wire.decoders.call import (
+    GZIP_OR_DEFLATE,
+    MAX_MESSAGE_BYTES,
+    Call,
+    Unreadable,
+    check_size,
+)
 
 if TYPE_CHECKING:
     from crosswind.clusters.wire.decoders.protos import Methods
@@ -24,7 +30,6 @@ _PRIORITY_BYTES = 5
 # A message starts with a flag for compression (1 byte) and its length (4).
 _PREFIX_BYTES = 5
 _MAX_HEADER_BYTES = 2**20
-_GZIP_OR_DEFLATE = 32 + zlib.MAX_WBITS
 
 
 @dataclass(slots=True)
@@ -117,7 +122,7 @@ def _unpadded(payload: bytearray, flags: int) -> bytearray:
 
 
 def _decompress(message: bytes) -> bytes:
-    decompressor = zlib.decompressobj(_GZIP_OR_DEFLATE)
+    decompressor = zlib.decompressobj(GZIP_OR_DEFLATE)
     try:
         plain = decompressor.decompress(message, MAX_MESSAGE_BYTES)
     except zlib.error:

@@ -1,15 +1,16 @@
-"""Decodes JSON in the bodies of HTTP/1."""
+"""Decodes JSON in the bodies of HTTP/1. A body may be compressed, and may hold any number of objects."""
 
 from __future__ import annotations
 
-import json
 from collections import deque
 from collections.abc import Iterator
-from typing import Any
+from dataclasses import replace
+from urllib.parse import parse_qsl
 
 import h11
 
-from crosswind.clusters.wire.decoders.call import Call, Unreadable, check_size
+from crosswind.clusters.wire.decoders.call import BODY, QUERY, STATUS, Call, Unreadable
+from crosswind.clusters.wire.decoders.json_body import Decompressor, JsonObjects
 
 # h11 parses a reply only after a request. Of that request, it only matters whether it was HEAD.
 _GET = h11.Request(method="GET", target="/", headers=[("Host", "node")])
@@ -24,27 +25,46 @@ class _Reading:
         self.parser = h11.Connection(h11.CLIENT if answers else h11.SERVER)
         if answers:
             self.parser.send(answers)
-        self._body = bytearray()
-        self.is_complete = False
+        self._objects = JsonObjects()
+        self._decompressor: Decompressor | None = None
+        self._ends_with_connection = False
+        self._is_empty = True
 
-    def add(self, data: bytes | bytearray) -> bool:
-        """Add to the body, and return whether that completes it.
+    def begin(self, head: h11.Request | h11.Response) -> None:
+        headers = dict(head.headers)
+        if headers.get(b"content-encoding", b"").lower() in (b"gzip", b"x-gzip", b"deflate"):
+            self._decompressor = Decompressor()
+        if isinstance(head, h11.Request):
+            self.call.name, _, query = head.target.decode("latin-1").partition("?")
+            if query:
+                self.call.metadata = {QUERY: dict(parse_qsl(query, keep_blank_values=True))}
+        else:
+            self.call.is_error = head.status_code >= 300
+            self.call.metadata = {STATUS: head.status_code}
+            self._ends_with_connection = headers.keys().isdisjoint({b"content-length", b"transfer-encoding"})
 
-        A receiver may act as soon as the JSON is complete, before HTTP's message has ended.
-        """
-        if self.is_complete:
-            return False
-        self._body += data
-        check_size(len(self._body))
-        if data.rstrip().endswith(b"}") and (fields := _parse(self._body)) is not None:
-            self.call.fields = fields
-            self.is_complete = True
-        return self.is_complete
+    def add(self, piece: h11.Data) -> Iterator[Call]:
+        """Yield a call for each object that is now complete. A receiver may act on it before the body has ended."""
+        data = bytes(piece.data)
+        if self._decompressor:
+            data = self._decompressor.feed(data)
+        for fields in self._objects.feed(data):
+            self._is_empty = False
+            yield replace(self.call, fields=fields)
+        # A body without a length may never end, so other bytes are reported piece by piece.
+        if not self._objects.is_json and (piece.chunk_end or self._ends_with_connection):
+            yield from self._other_bytes()
 
-    def without_fields(self) -> Call:
-        if self._body.strip():
-            self.call.problem = f"the body of {self.call.name!r:.100} is no JSON object"
-        return self.call
+    def end(self) -> Iterator[Call]:
+        yield from self._other_bytes()
+        if self._is_empty:
+            yield self.call
+
+    def _other_bytes(self) -> Iterator[Call]:
+        if rest := self._objects.take_rest():
+            self._is_empty = False
+            problem = f"the body of {self.call.name!r:.100} is no JSON object"
+            yield replace(self.call, problem=problem, metadata={**self.call.metadata, BODY: rest})
 
 
 class JsonOverHttp:
@@ -61,17 +81,16 @@ class JsonOverHttp:
             reading.parser.receive_data(data)
             while not isinstance(event := _next_event(reading.parser), h11.EndOfMessage):
                 if isinstance(event, h11.Request):
-                    reading.call.name = event.target.partition(b"?")[0].decode("latin-1")
+                    reading.begin(event)
                     self._unanswered.append((reading.call, _HEAD if event.method == b"HEAD" else _GET))
-                elif isinstance(event, h11.Response | h11.InformationalResponse):
-                    reading.call.is_error = event.status_code >= 300
-                elif not isinstance(event, h11.Data):
+                elif isinstance(event, h11.Response):
+                    reading.begin(event)
+                elif isinstance(event, h11.Data):
+                    yield from reading.add(event)
+                elif not isinstance(event, h11.InformationalResponse):
                     self._readings[is_reply] = reading
                     return
-                elif reading.add(event.data):
-                    yield reading.call
-            if not reading.is_complete:
-                yield reading.without_fields()
+            yield from reading.end()
             data, _ = reading.parser.trailing_data
 
     def _begin(self, is_reply: bool) -> _Reading:
@@ -89,11 +108,3 @@ def _next_event(parser: h11.Connection) -> object:
         return parser.next_event()
     except h11.ProtocolError:
         raise Unreadable("a message is not valid HTTP/1, or switches to another protocol") from None
-
-
-def _parse(body: bytearray) -> dict[str, Any] | None:
-    try:
-        value = json.loads(body)
-    except (ValueError, RecursionError):
-        return None
-    return value if isinstance(value, dict) else None

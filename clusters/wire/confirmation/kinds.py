@@ -1,0 +1,49 @@
+"""Finds calls that are read as another of the paper's, or as none."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+
+from crosswind.clusters.wire.confirmation.samples import Misfit, Sample, Samples, has_occurred, show
+from crosswind.clusters.wire.remedy import Remedy
+
+# {a request: the fields that no reply to it needs}
+_REQUEST_FIELDS = {
+    "RequestVote": ("last_log_index", "last_log_term"),
+    "AppendEntries": ("leader_commit", "entries"),
+}
+
+
+def unread_election(samples: Samples) -> Iterator[Misfit]:
+    """Find the call by which the first leader may have asked for votes, if no call is read as that."""
+    if not samples.reigns or samples.of_kind("RequestVote"):
+        return
+    leader, _ = next(iter(samples.reigns))
+    call = samples.early_calls.get(leader)
+    if call is not None:
+        yield Misfit(
+            f"{leader} led, but no call is read as RequestVote; it may be {call!r:.60} (if not, map that to None)",
+            Remedy(calls={call: "RequestVote"}),
+        )
+
+
+def replies_read_as_requests(samples: Samples) -> Iterator[Misfit]:
+    """Find calls such as "append_nack", which lack a request's fields and only ever come in return for a request."""
+    for kind, fields in _REQUEST_FIELDS.items():
+        by_name: dict[str, list[Sample]] = defaultdict(list)
+        for sample in samples.of_kind(kind):
+            by_name[re.sub(r"\d", "", sample.plan.name)].append(sample)  # A path may have a node's number.
+        for calls in by_name.values():
+            plan = calls[0].plan
+            if "call" in plan.user_defined or any(has_occurred(field, calls) for field in fields):
+                continue
+            has_won = kind == "RequestVote" and any(
+                (call.sender, call.term) in samples.reigns for call in calls
+            )
+            if samples.reigns and not has_won and all(call.is_return for call in calls):
+                yield Misfit(
+                    f"{show(calls)} is read as {kind}, but is only sent in return for one",
+                    Remedy(calls={plan.name: f"{kind}Reply"}),
+                )

@@ -1,0 +1,70 @@
+"""The arguments of `crosswind.Raft` that a message asks the user to write."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True)
+class Remedy:
+    """Arguments to add to a class's `raft`. Its text is valid Python, apart from the ellipsis.
+
+    computed: for `translate`: {a condition on `call` and `fields`: {the paper's field: an expression for it}}
+    """
+
+    fields: Mapping[str, str | None] = field(default_factory=dict)
+    calls: Mapping[str, str | None] = field(default_factory=dict)
+    computed: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+
+    @classmethod
+    def join(cls, remedies: Iterable[Remedy]) -> Remedy:
+        """Return one remedy that does what all of these do."""
+        fields: dict[str, str | None] = {}
+        calls: dict[str, str | None] = {}
+        computed: dict[str, dict[str, str]] = {}
+        for remedy in remedies:
+            fields.update(remedy.fields)
+            calls.update(remedy.calls)
+            for condition, expressions in remedy.computed.items():
+                computed.setdefault(condition, {}).update(expressions)
+        return cls(fields, calls, computed)
+
+    def __str__(self) -> str:
+        arguments = ["…"]
+        for argument, corrections in (("fields", self.fields), ("calls", self.calls)):
+            if corrections:
+                literals = {theirs: literal(ours) for theirs, ours in corrections.items()}
+                arguments.append(f"{argument}={_dict_of(literals)}")
+        if self.computed:
+            branches = [
+                f"fields | {_dict_of(expressions)} if {condition} else"
+                for condition, expressions in self.computed.items()
+            ]
+            arguments.append(f"translate=lambda call, fields: {' '.join(branches)} fields")
+        return f"Raft({', '.join(arguments)})"
+
+
+def without_replies(call: str) -> str:
+    """Return the line that ignores the replies to a call, for a system in which they are only receipts."""
+    return f"Raft(…, translate=lambda call, fields: None if call == {literal(f'{call}Reply')} else fields)"
+
+
+def literal(value: object) -> str:
+    """Return a value as Python's source has it."""
+    return json.dumps(value) if isinstance(value, str) else repr(value)
+
+
+def lookup(path: str) -> str:
+    """Return an expression for a field such as "header.term". It gives None if the field is left out."""
+    *parents, name = path.split(".")
+    owner = "fields"
+    for parent in parents:
+        owner = f"({owner}.get({literal(parent)}) or {{}})"
+    return f"{owner}.get({literal(name)})"
+
+
+def _dict_of(expressions: Mapping[str, str]) -> str:
+    items = [f"{literal(key)}: {expression}" for key, expression in expressions.items()]
+    return "{" + ", ".join(items) + "}"

@@ -1,0 +1,58 @@
+"""Passes decoded calls through the user's `translate`, which knows the system's dialect and no transport."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from crosswind.clusters.wire.decoders.call import Call
+from crosswind.clusters.wire.mapping import Unclear
+from crosswind.clusters.wire.vocabulary import CALLS
+from crosswind.system.raft import Translate
+
+# With this field, a translation says which of the paper's messages it returns.
+_KIND = "call"
+
+
+def name_of(call: Call, is_reply: bool) -> str:
+    """Return the name under which `translate` gets a call."""
+    return f"{call.name}Reply" if is_reply else call.name
+
+
+def translated(translate: Translate, is_reply: bool, call: Call) -> list[Call]:
+    """Return the messages that the function finds in a call. Raises Unclear."""
+    name = name_of(call, is_reply)
+    fields = {**call.fields, **call.metadata}
+    try:
+        result: Any = translate(name, dict(fields))
+    except Exception as error:
+        if call.is_error:  # The function need not expect an error's reply, which has other fields or none.
+            return []
+        raise Unclear(
+            f"`translate` raised {type(error).__name__} ({error!s:.100}) for the call {name!r:.100} with the fields"
+            f" ({', '.join(map(str, fields)):.300}); return None for a call that is not Raft's"
+        ) from None
+
+    if result is None:
+        return []
+    messages = result if isinstance(result, list | tuple) else [result]
+    for message in messages:
+        if not isinstance(message, Mapping):
+            raise Unclear(
+                f"`translate` returned a {type(message).__name__} for the call {name!r:.100};"
+                " expected a dict, a list of dicts, or None"
+            )
+    return [call if message == fields else _with_fields(call, message) for message in messages]
+
+
+def _with_fields(call: Call, message: Mapping[str, Any]) -> Call:
+    fields = {name: value for name, value in message.items() if name not in call.metadata}
+    kind = None
+    if fields.get(_KIND) in CALLS:
+        kind = fields.pop(_KIND)
+    elif _KIND in fields and _KIND not in call.fields:
+        raise Unclear(
+            f"`translate` returned the call {fields[_KIND]!r:.60}; expected one of {', '.join(CALLS)}"
+        )
+    return replace(call, fields=fields, kind=kind, is_translated=True, has_schema=False, problem="")
