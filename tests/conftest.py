@@ -52,6 +52,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--tier", choices=tiers.TIERS, help="run one tier of Crosswind's own tests; see tests/tiers.py"
     )
+    parser.addoption(
+        "--rewrite-plays",
+        action="store_true",
+        help="rewrite the expected output in tests/raft/plays and tests/checkers/raft/cases; review the difference",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -61,9 +61,9 @@ def test_in_compose(tmp_path, monkeypatch):
     check_recording(elections.Composed, tmp_path)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_an_unclear_mapping_ends_the_start():
-    with pytest.raises(crosswind.ClusterError, match="both success and term may be term"):
+    with pytest.raises(crosswind.ClusterError, match=r"no field of .* is read as vote_granted"):
         crosswind.run(elections.Unclear, nemesis="none")
 
 

@@ -128,9 +128,8 @@ def operation_of(entry):
     return None
 
 
-def verdicts_of(seed, mutant=None, **setup):
-    """Simulate one seed. Return the verdicts on a whole recording, and those on one with gaps."""
-    rng = Random(seed)
+def simulate(rng, seed, mutant):
+    """Return the trial of one seed, and the wiretap that has listened to it."""
     workload = rng.choice(("append", "register"))
     nodes = rng.choice((3, 3, 3, 3, 5))
     plan = Plan(
@@ -152,6 +151,13 @@ def verdicts_of(seed, mutant=None, **setup):
     wiretap = Wiretap(cluster)
     with wiretap.listening(), contextlib.suppress(StormError):
         simulation.run_in_simulator(trial, cluster, None)
+    return trial, wiretap
+
+
+def verdicts_of(seed, mutant=None, **setup):
+    """Simulate one seed. Return the verdicts on a whole recording, and those on one with gaps."""
+    rng = Random(seed)
+    trial, wiretap = simulate(rng, seed, mutant)
 
     def judged(*, is_lossy):
         recording = Recording(lambda: wiretap.lines(rng, is_lossy=is_lossy, **setup))

@@ -18,17 +18,27 @@ from crosswind._raft_messages import (
     RequestVoteReply,
 )
 from crosswind.clusters.wire.decoders.gob import Gob
+from tests.checkers.raft.transcripts import verdicts_on
 from tests.clusters.wire.traffic import FORMATS, SAMPLES, Wire, json_line
 
+_GOB_ENTRIES = (
+    Entry(1, ANY, command_type="Put"),
+    Entry(2, ANY),
+    Entry(2, ANY),
+    Entry(3, ANY, command_type="Put"),
+)
 _GOB = [
     (1, AppendEntries(1, -1, -1, -1)),
-    (2, AppendEntries(2**40, 0, 0, 0, tuple(Entry(term, ANY) for term in (1, 2, 2, 3)))),
+    (2, AppendEntries(2**40, 0, 0, 0, _GOB_ENTRIES)),
     (3, AppendEntries(9, 4, 3, 2)),
     (1, AppendEntriesReply(1, False)),
     (2, AppendEntriesReply(2**40, True)),
 ]
 _VOTE = [(1, RequestVote(2, 5, 1)), (1, RequestVoteReply(2, True))]
+_STREAMED = [_VOTE[0], (2, AppendEntries(2, 5, 1, 4)), _VOTE[1], (2, AppendEntriesReply(2, True))]
 EXPECTED = {
+    "streamed": _STREAMED,
+    "gzip": _STREAMED,
     "grpc": [
         (1, RequestVote(2, 0, 0, is_pre_vote=True)),
         (2, AppendEntries(2, 0, 0, 0, (Entry(2, ANY, 1),))),
@@ -101,6 +111,9 @@ def test_a_proto_file_reads_like_its_generated_module():
     [
         (Raft(), [(False, b"\x16\x03\x01" + bytes(50))], "encrypted with TLS"),
         (Raft(), [(False, b"something of its own")], "Raft(decode=…)"),
+        (Raft(), [(False, b"v 1\n")], "Raft(decode=…)"),
+        (Raft(), [FORMATS["streamed"][1][0], (False, b"4\r\nping\r\n")], "is no JSON object"),
+        (Raft(), [FORMATS["gzip"][1][0], (False, b"4\r\nping\r\n")], "not the gzip"),
         (Raft(), FORMATS["grpc"][1], 'Raft("raft.proto")'),
         (Raft(decode=json_line), [(False, b"{\n")], "`decode` raised JSONDecodeError"),
         (Raft(decode=json_line), [(False, b"[]\n")], "`decode` returned a list"),
@@ -109,3 +122,11 @@ def test_a_proto_file_reads_like_its_generated_module():
 )
 def test_a_gap_says_why_a_link_cannot_be_read(raft, traffic, reason):
     assert reason in Wire(raft).carry(traffic).gaps[0]
+
+
+@pytest.mark.parametrize(("name", "kinds"), [(b"main.Put", []), (b"main.Del", ["log-mismatch"])])
+def test_commands_of_gob_may_differ_only_in_their_types(name, kinds):
+    raft, (requests, replies) = FORMATS["gob"]
+    wire = Wire(raft).carry([requests, replies])
+    wire.carry([(False, requests[1].replace(b"main.Put", name)), replies], "a", "c")
+    assert [anomaly.kind for anomaly in verdicts_on(wire)["log-matching"].anomalies] == kinds

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import re
-from ast import literal_eval
 
 import pytest
 
@@ -23,25 +22,6 @@ from crosswind.clusters.wire import recorder
 from crosswind.clusters.wire.declaration import Declaration
 from crosswind.system.description import Description
 from tests.clusters.wire.traffic import ACCEPTED, APPEND, GRANTED, PORTS, VOTE, Wire, json_line, line, post
-
-
-@pytest.mark.parametrize(
-    ("traffic", "first"),
-    [
-        (post("/vote", {"term": 2, "tip": 5, "lastLogTerm": 1}, GRANTED), RequestVote(2, 5, 1)),
-        (post("/vote", VOTE | {"dry": True}, GRANTED), RequestVote(2, 5, 1, True)),
-        (post("/vote", VOTE | {"currentTerm": 2}, GRANTED), RequestVote(2, 5, 1)),
-        (post("/vote", VOTE, {"ok": True}), RequestVote(2, 5, 1)),
-        (post("/probe", VOTE, GRANTED) + post("/vote", VOTE, GRANTED), RequestVote(2, 5, 1, True)),
-        (post("/hello", {"term": 1}, {}) + post("/vote", VOTE, GRANTED), RequestVote(2, 5, 1)),
-    ],
-)
-def test_an_unclear_mapping_is_refused_with_a_line_that_mends_it(traffic, first):
-    refusal = Wire(Raft()).carry(traffic).transcript.refusal
-    argument, value = re.search(r"Raft\(…, (\w+)=(\{.*?\})\)", refusal).groups()
-    mended = Wire(Raft(**{argument: literal_eval(value)})).carry(traffic)
-    assert mended.gaps == []
-    assert mended.bodies[0] == first
 
 
 @pytest.mark.parametrize(
@@ -183,6 +163,7 @@ def test_a_recording_that_is_full_or_has_lost_its_source_says_so(tmp_path, monke
         (Raft(fields={"term": "epoch"}), "expected None or one of"),
         (Raft(calls=["Ping"]), "expected {your name"),
         (Raft(operation="write"), "expected a function"),
+        (Raft(translate={}), "expected a function"),
         (Raft(port="peer"), "expected one of gossip, raft"),
         (Raft(voters=["d"]), "some of a, b, c"),
     ],
@@ -227,3 +208,45 @@ def test_a_call_that_may_change_the_members_is_noted_unless_it_is_ignored(calls,
     (setup,) = Wire(Raft(calls=calls)).carry(post("/rpc", {"type": "members"}, {})).lines(Setup)
     assert setup.membership_call == noted
     assert setup.fixed_members
+
+
+@pytest.mark.parametrize(
+    ("field", "offset", "reported"), [("logEnd", 0, 9), ("nextIndex", 1, 9), ("port", 80, None)]
+)
+def test_a_follower_may_report_its_log_in_any_field_that_follows_it(field, offset, reported):
+    wire = Wire(Raft()).carry(
+        post("/append", APPEND | {"entries": [{"term": 2}]}, ACCEPTED | {field: 6 + offset})
+    )
+    wire.carry(post("/append", APPEND, ACCEPTED | {field: 9 + offset}))
+    assert [body.reported_index for body in wire.bodies[1::2]] == [None, reported]
+
+
+def test_the_reply_to_a_heartbeat_is_read_if_it_tells_of_the_log():
+    wire = Wire(Raft())
+    for reply in ({"term": 2, "success": True}, {"term": 2, "matchIndex": 7}):
+        wire.carry(post("/heartbeat", {"term": 2, "leaderId": "a"}, reply))
+    assert [body.reported_index for body in wire.bodies if not isinstance(body, AppendEntries)] == [7]
+
+
+def test_a_translation_gets_what_http_tells_besides_the_body():
+    seen = []
+    Wire(Raft(translate=lambda *call: seen.append(call))).carry(post("/vote?term=2", {"a": 1}, "no", 409))
+    assert seen == [
+        ("/vote", {"a": 1, ":query": {"term": "2"}}),
+        ("/voteReply", {":status": 409, ":body": b'"no"\n'}),
+    ]
+
+
+def test_a_longer_pattern_makes_an_exception():
+    wire = Wire(Raft(calls={"/*": None, "/*/ask": "RequestVote"}))
+    wire.carry(post("/b/ask", VOTE, GRANTED) + post("/key", 17, "done"))
+    assert wire.bodies == [RequestVote(2, 5, 1), RequestVoteReply(2, True)]
+    assert wire.gaps == []
+
+
+def test_the_mapping_names_the_fields_of_entries_that_are_not_compared():
+    wire, _ = _entries(Raft(), {"term": 1, "method": "PUT", "key": "x", "applied": True})
+    assert wire.lines(Setup)[0].mapping[2:4] == (
+        "Entry: term, command=key+method",
+        "not compared in entries: applied",
+    )

@@ -13,6 +13,7 @@ from crosswind._raft_messages import Gap, Message, decode_line, encode_line
 from crosswind.clusters.machine.capture import Capture
 from crosswind.clusters.proxies.http2 import CLIENT_PREFACE
 from crosswind.clusters.wire.declaration import Declaration
+from crosswind.clusters.wire.recorder import RaftRecorder
 from crosswind.clusters.wire.transcript import Transcript
 from crosswind.system.orchestrator.pb import raft_pb2
 
@@ -27,19 +28,27 @@ ACCEPTED = {"term": 2, "success": True}
 class Wire:
     """A transcript of the nodes a, b and c. Traffic is a list of (is_reply, bytes)."""
 
-    def __init__(self, raft):
+    def __init__(self, raft, ports=PORTS, roles=None):
         self.now_ns = 1
         self.capture = Capture(lambda: self.now_ns)
         self._lines = []
-        self.transcript = Transcript(Declaration.of(raft, PORTS, Wire), self._lines.append)
+        self.transcript = Transcript(Declaration.of(raft, ports, Wire, roles), self._lines.append)
+        self.recorder = RaftRecorder(Declaration.of(raft, ports, Wire, roles), Path())
+        self.recorder.transcript = self.transcript
 
     def carry(self, traffic, caller="a", server="b", port=1):
         connection = self.capture.open(caller, server, port, reports_passing=False)
         for is_reply, data in traffic:
             connection.see(is_reply, data)
         connection.close()
-        self.transcript.feed(self.capture.take())
-        return self
+        return self.flush()
+
+    def flush(self):
+        while True:
+            batch = self.capture.take()
+            self.transcript.feed(batch)
+            if not batch["has_more"]:
+                return self
 
     def lines(self, kind):
         stored = map(encode_line, [*self._lines, *self.transcript.last_lines()])
@@ -69,6 +78,20 @@ def json_line(stream):
 
 def line(is_reply, fields):
     return is_reply, json.dumps(fields).encode() + b"\n"
+
+
+def _streamed(encoding, encode):
+    """Return two requests in one body that does not end, and their replies in another."""
+
+    def chunk(fields):
+        data = encode(json.dumps(fields | {"note": 'a "}" \\'}).encode() + b"\n")
+        return b"%x\r\n%s\r\n" % (len(data), data)
+
+    headers = f"Content-Encoding: {encoding}\r\nTransfer-Encoding: chunked\r\n\r\n".encode()
+    return [
+        (False, b"POST /raft HTTP/1.1\r\nHost: b\r\n" + headers + chunk(VOTE) + chunk(APPEND)),
+        (True, b"HTTP/1.1 200 OK\r\n" + headers + chunk(GRANTED) + chunk(ACCEPTED)),
+    ]
 
 
 def _grpc():
@@ -121,6 +144,8 @@ _CONNECT = [(False, b"CONNECT /_goRPC_ HTTP/1.0\n\n"), (True, b"HTTP/1.0 200 Con
 FORMATS = {
     "grpc": (Raft(raft_pb2), _grpc()),
     "http": (Raft(), post("/vote", VOTE, GRANTED) + post("/append", APPEND, ACCEPTED)),
+    "streamed": (Raft(in_order=True), _streamed("identity", bytes)),
+    "gzip": (Raft(in_order=True), _streamed("gzip", lambda data: gzip.compress(data, mtime=0))),
     "gob": (Raft(), _GOB),
     "gob-over-http": (Raft(), _CONNECT + _GOB),
     "hashicorp": (Raft(), _hashicorp()),

@@ -43,7 +43,7 @@ class SelfElected(Elections):
 
 
 class Unclear(Elections):
-    raft = crosswind.Raft(fields={"success": "term"})
+    raft = crosswind.Raft(fields={"success": None})
 
 
 class Composed(Base):
