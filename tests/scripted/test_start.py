@@ -99,7 +99,6 @@ def test_the_orchestrator_elects_another_leader():
         assert fault.hit == f"paused: {app.names[-1]}; resumed"
 
 
-@pytest.mark.slow
 def test_a_file_of_a_start_may_be_in_a_new_folder():
     class Reader:
         def start(self, node, nodes):
@@ -109,4 +108,4 @@ def test_a_file_of_a_start_may_be_in_a_new_folder():
         roles = {"reader": Reader()}
 
     with crosswind.start(Application) as app:
-        assert (app["reader"].directory / "conf/node.txt").read_text() == "hello"
+        assert (app.node("reader").directory / "conf/node.txt").read_text() == "hello"
