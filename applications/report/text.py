@@ -23,6 +23,7 @@ from crosswind.applications.results.result import (
 )
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.scripted.order import AT_ONCE, REPLAYS, SLOW
+from crosswind.harness.scripted.pinned_steps import as_source, step_names
 from crosswind.reports.account import blames_budget
 from crosswind.reports.words import visible
 
@@ -160,7 +161,11 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
         failing_run = _block("try:", failing_run)
         failing_run += _block("except Exception:  # the test's own client sees the fault", ["pass"])
     if is_ordered:
-        failing_run = _block(f"{async_prefix}with app.in_order({_quoted(trial.order)}):", failing_run)
+        arguments = _quoted(trial.order)
+        if trial.order and trial.steps:
+            body += as_source(step_names(trial.steps))
+            arguments += ", steps=steps"
+        failing_run = _block(f"{async_prefix}with app.in_order({arguments}):", failing_run)
     if AT_ONCE in trial.order:
         loop = f"for _ in range({REPLAYS}):  # the server decides whether the statements overlap"
         failing_run = _block(loop, failing_run)

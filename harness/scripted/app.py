@@ -295,15 +295,17 @@ class App:
         self._parts()  # This raises if the system has not started.
         return self._together.call(functions)
 
-    def in_order(self, order: str = "") -> InOrder:
+    def in_order(self, order: str = "", *, steps: Sequence[str] | None = None) -> InOrder:
         """Return a block in which the actors of `together` take one step at a time.
 
         order: such as "A:2 B:5 A:3", which is two requests of A, five of B and three of A. The turn of an actor that
                cannot go on is skipped. After the order, each actor goes on for as long as it can
+        steps: the steps with which the run must begin, such as ["A -> db: GET", "B -> db: GET"]. A failed search prints
+               them. If the run takes others, the block raises NoEffect, unless a database's lock forbids the order
         """
         __tracebackhide__ = True
         self._parts()  # This raises if the system has not started.
-        return InOrder(self._together, order)
+        return InOrder(self._together, order, steps)
 
     # Faults.
 

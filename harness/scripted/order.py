@@ -43,8 +43,9 @@ class RaceStep:
     at_once:   whether the step was released together with the next step
     has_job:   whether the actor is a worker that a server has woken for a job (as opposed to an idle worker that polls)
     delays:    SLOW_PUSH or QUEUED, if the step has that mark. is_push: whether the step ends such a delay
+    is_repeated_poll: whether the step continues a turn with the mark TO_ITS_END
 
-    The step counts in an order such as "A:2 B:5" do not include steps with `is_wake`.
+    The step counts in an order such as "A:2 B:5" do not include steps with `is_wake` or `is_repeated_poll`.
     """
 
     actor: str
@@ -61,6 +62,7 @@ class RaceStep:
     exchange: int = field(default=0, compare=False)
     delays: str = ""
     is_push: bool = False
+    is_repeated_poll: bool = False
 
     def __str__(self) -> str:
         text = self.label

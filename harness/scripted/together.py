@@ -19,6 +19,7 @@ from crosswind.harness.scripted.actors import Actors, Function
 from crosswind.harness.scripted.at_exchange import traps_of
 from crosswind.harness.scripted.blocks import Block
 from crosswind.harness.scripted.order import TO, parse_order, split_turn
+from crosswind.harness.scripted.pinned_steps import check_names, deviation
 from crosswind.harness.scripted.polling import NOTHING
 from crosswind.harness.scripted.schedule import NAMES, Pauses, Schedule, Stage, Trace
 from crosswind.harness.scripted.session import Session
@@ -117,7 +118,7 @@ class Together:
 class InOrder(Block):
     """A `with` block in which the steps of `together` run in a given order. trace: the record of those steps"""
 
-    def __init__(self, together: Together, order: str) -> None:
+    def __init__(self, together: Together, order: str, steps: Sequence[str] | None = None) -> None:
         cluster = together.session.cluster
         # The name is checked too, to exclude the other subclasses of SystemCluster, which run on hosts or machines.
         proxied_clusters = SystemCluster.name, StackCluster.name
@@ -127,6 +128,9 @@ class InOrder(Block):
             self._order = deque(parse_order(order))
         except ValueError as error:
             raise PlanError(str(error)) from None
+        if steps is not None:
+            check_names(steps)
+        self._expected_steps = tuple(steps or ())
         self._together = together
         self._traps = traps_of(together.session)
         # The actors that the order names. A turn such as "to-api" only delivers a pushed message, so it is left out.
@@ -156,6 +160,8 @@ class InOrder(Block):
         await self._note_late_work()
         if not self.trace.calls:
             return "nothing in its block called app.together"
+        if difference := deviation(self._expected_steps, self.trace):
+            return difference
         if absent_actors := sorted(self._named_actors - {step.actor for step in self.trace.steps}):
             return f"{', '.join(absent_actors)} took no step"
         if not any(step.link for step in self.trace.steps):

@@ -186,7 +186,9 @@ class Schedule:
         """Drop the order's next turns for as long as their actor cannot take a step."""
         while self._order and self._upcoming_turn()[0] not in able_actors:
             self._trace.left = True
-            self._order.popleft()
+            actor, _ = split_turn(self._order.popleft())
+            if self._ledger.waits_for_lock(actor):
+                self._trace.locked_out.add((len(self._trace.choices), actor))
 
     def _upcoming_turn(self) -> tuple[str, str]:
         """Return the actor and the mark of the order's next turn. Both are empty if the order has ended."""
@@ -379,7 +381,9 @@ class Schedule:
             if len(choice.polls) >= MOST_POLLS or time.monotonic() > until_s:
                 choice.is_endless = True
                 return
-            choice.polls.append(self._record_step(choice.actor, request).label)
+            step = self._record_step(choice.actor, request)
+            step.is_repeated_poll = True
+            choice.polls.append(step.label)
             contents.add(request.facts["content"])
             # The loop is varied if more than half of its requests have distinct contents.
             choice.is_varied = 2 * len(contents) > len(choice.polls)

@@ -123,6 +123,14 @@ class Ledger:
             for request in self.open_requests.values()
         )
 
+    def waits_for_lock(self, actor: str) -> bool:
+        """Tell whether a database has confirmed that an actor waits for a lock. A guess does not count."""
+        return any(
+            request.facts["protocol"] in ("postgres", "mysql") and not request.facts["doubt"]
+            for request in self.open_requests.values()
+            if request.actor == actor and request.state == "waits"
+        )
+
     def is_awaiting_reply(self) -> bool:
         """Tell whether a request is under way. A call does not count while the service's next request is held."""
         return any(

@@ -101,6 +101,7 @@ class Trace:
     missed_timer: whether the order has waited for a timer in vain
     was_hasty: whether a function that seemed blocked was only slow. The next run waits for it
     chores: what the workers that had a request ready have sent by themselves before
+    locked_out: (the number of choices so far, actor) for each turn that was skipped because of a database's lock
     """
 
     choices: list[Choice] = field(default_factory=list)
@@ -119,6 +120,7 @@ class Trace:
     missed_timer: bool = False
     chores: list[RequestReport] = field(default_factory=list)
     was_hasty: bool = False
+    locked_out: set[tuple[int, str]] = field(default_factory=set)
 
     def warn(self, sentence: str) -> None:
         self.doubts[sentence] = None

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import sys
 import threading
 import time
@@ -56,6 +57,9 @@ for count in itertools.count():
     job = kv.rpop(kind) if kind == "polls" else kv.brpop(kind)[1]
     if kind == "tidies" and count == 2:  # as if a timer had fired
         kv.incr("tidied")
+    if os.environ.get("BEATS"):  # as if a heartbeat were due
+        kv.incr("beats")
+        kv.incr("beats")
     if job:
         time.sleep({"dawdles": 1, "pauses": 0.03}.get(kind, 0))
         kv.set(job + b":mail", kv.get(job) or "nobody")

@@ -175,6 +175,47 @@ def test_a_step_that_comes_once_is_a_gap_only_if_it_conflicts(servers, looks_at)
     assert "of worker did not come again" in text.summary(result)
 
 
+def run_printed(source, system, scenario):
+    names = {"crosswind": crosswind, "system": system, "scenario": scenario}
+    exec(source, names)
+    names["test_race"]()
+
+
+def test_the_printed_test_does_not_pass_if_other_requests_take_a_workers_turn(servers):
+    def scenario(app, key):
+        app.together(lambda: (kv(app).lpush("early", key), kv(app).set(key, "ann")))
+        assert kv(app).get(f"{key}:mail") == b"ann"
+
+    def system(**env):
+        return {"kv": servers["kv"], "worker": program("early", "{kv}", ready="ready", env=env)}
+
+    result = explored(system(), scenario)
+    source = text.scripted_test(result, result.failures[0])
+    with pytest.raises(crosswind.NoEffect, match=r"`worker -> kv: INCRBY`, but .* `worker -> kv: GET`"):
+        run_printed(source, system(BEATS="yes"), scenario)
+    with pytest.raises(AssertionError, match="nobody"):
+        run_printed(source, system(), scenario)
+
+
+def test_a_fix_that_changes_the_steps_gets_new_ones_that_still_catch_the_bug(servers):
+    def scenario(app, key, visit=add):
+        app.together(lambda: visit(app, key), lambda: visit(app, key))
+        assert kv(app).get(key) == b"2", "a visit is lost"
+
+    fixed = functools.partial(scenario, visit=lambda app, key: kv(app).incr(key))
+    result = explored(servers, scenario)
+    source = text.scripted_test(result, result.failures[0])
+    with pytest.raises(crosswind.NoEffect, match="If your fix has changed them") as refusal:
+        run_printed(source, servers, fixed)
+
+    assert not explored(servers, fixed).failures
+    new_steps = str(refusal.value).partition("steps = ")[2]
+    source = source.replace("steps=steps", f"steps={new_steps}")
+    run_printed(source, servers, fixed)
+    with pytest.raises(AssertionError, match="a visit is lost"):
+        run_printed(source, servers, scenario)
+
+
 def test_a_worker_that_goes_on_after_it_seemed_idle_is_a_doubt(servers):
     worker = program("dawdles", "{kv}", ready="ready")
     with crosswind.start(kv=servers["kv"], worker=worker) as app, app.in_order() as order:
