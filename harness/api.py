@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from crosswind.checkers.shared import AND
 from crosswind.checkers.verdict import Validity
+from crosswind.harness.adapters.unused_settings import check_settings
 from crosswind.harness.arguments import CheckLike, FaultLike, SystemLike, WorkloadLike, checks_keywords
 from crosswind.harness.defaults import CONCURRENCY, seed_of_test
 from crosswind.harness.errors import PlanError
@@ -111,8 +112,11 @@ def run(
     __tracebackhide__ = True
     try:
         plan = Plan(**_complete_options(options, nemesis))
+        unused_settings = check_settings([plan])
     except PlanError as error:
         raise error.with_traceback(None) from None
+    for note in unused_settings:
+        print(visible(f"Left out {note}"), file=sys.stderr)
 
     # A run on hosts needs network namespaces. If it uses the test's own objects, the whole test must run inside them.
     # `move_test` then ends this test by an exception, and pytest runs it again inside the namespaces. In that second

@@ -59,7 +59,7 @@ def environment(slot: int) -> dict[str, str]:
     """Return the Compose variables that give a cluster its own names, subnets and published ports.
 
     All other variables are reset to their defaults. Only a run's plan may change them; the user's environment must
-    have no effect.
+    have no effect. harness/adapters/unused_settings.py tells the user so.
 
     slot: the number that tells this cluster from the others on the host
     """

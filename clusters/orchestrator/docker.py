@@ -28,6 +28,7 @@ from crosswind.clusters.orchestrator.deployment import START_TIMEOUT_S, Deployme
 from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.observer import Observed
 from crosswind.clusters.orchestrator.remote import RemoteClient, RemoteJobOperations, RemoteObserver
+from crosswind.clusters.orchestrator.user_settings import COMMAND, DEFAULTS, changed_settings
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.system.orchestrator.client import Service
 
@@ -404,6 +405,13 @@ class DockerCluster(Observed, HasDisks):
         ]
         if outdated:
             raise ClusterError(f"{outdated[0]} runs an outdated image: run `make sim-down sim-up`")
+        if wanted := changed_settings().get(COMMAND):
+            running_command = await deployment.engine.variable(containers[self.nodes[0]], COMMAND)
+            # Compose expands variables in a file's values, so another text need not be another program.
+            if running_command == DEFAULTS[COMMAND]:
+                raise ClusterError(
+                    f"{wanted}: the running cluster has Crosswind's own nodes; run `make sim-down sim-up`"
+                )
 
         deployment.taken_over = True
         self.cluster_id = await deployment.engine.variable(containers[self.nodes[0]], "CLUSTER_ID")

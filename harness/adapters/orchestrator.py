@@ -195,7 +195,7 @@ class Orchestrator(System[Clouds]):
 
     def facts(self, cluster: Clouds) -> RunFacts:
         """Return the cluster's timing, if it is known, and if each node needs time to reach a majority."""
-        if not isinstance(cluster, LocalCluster) or "RAFT_ELECTION_TIMEOUT_MS" in os.environ:
+        if not isinstance(cluster, LocalCluster) or os.environ.get("RAFT_ELECTION_TIMEOUT_MS"):
             return {}
         round_trips_ms = cluster.majority_round_trips_ms()
         if min(round_trips_ms.values()) <= TIMER_SLACK_MS:

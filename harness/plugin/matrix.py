@@ -126,7 +126,8 @@ def _add_run(selection: Selection, run: DefaultRun, base: Plan, options: Options
         settings["time_limit_s"] = run.time_limit_s
     if base.attach:
         selection.left_out.append("frequent snapshots: a running cluster keeps its settings")
-    elif "RAFT_SNAPSHOT_ENTRIES" not in os.environ:
+    elif base.cluster != "local" or not os.environ.get("RAFT_SNAPSHOT_ENTRIES"):
+        # Only local processes inherit that variable.
         settings["snapshot_entries"] = run.snapshot_entries
     settings |= {**options, "seed": base.seed}
     selection.plans.append(Plan(run.workload, tuple(dict.fromkeys(nemeses)), **settings))

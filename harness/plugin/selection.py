@@ -17,7 +17,7 @@ class Selection:
 
     seeds:    the values of --seed that select the same tests again
     is_matrix: whether the tests include the default matrix (matrix.py)
-    left_out: the parts of the default matrix that cannot run here, each with its reason
+    left_out: the parts of the default matrix that cannot run here, and the unused settings, each with its reason
     """
 
     seeds: list[int]

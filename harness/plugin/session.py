@@ -14,6 +14,7 @@ import pytest
 from crosswind._bugs import EXIT_INTERNAL
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import temporary
+from crosswind.harness.adapters.unused_settings import check_settings
 from crosswind.harness.defaults import MARK, draw_seed
 from crosswind.harness.errors import PlanError
 from crosswind.harness.hang_report import answering_sigquit
@@ -59,6 +60,7 @@ class RunSession:
         self._runs = _named(self.plans)
         self._sweeps = _named(self._selection.sweeps)
         if self._worker_input is None:
+            self._selection.left_out += _check_settings(self._selection)
             _check_clusters(self.plans)
 
         self._progress_folder = Path(
@@ -262,6 +264,15 @@ def _temporary(config: pytest.Config) -> str:
         raise pytest.UsageError(f"no temporary directory can be made: {error}") from None
     config.add_cleanup(directory.cleanup)
     return directory.name
+
+
+def _check_settings(tests: Selection) -> list[str]:
+    """Return notes on the user's settings that the tests do not use. Raises pytest.UsageError."""
+    swept_plans = [plan for sweep in tests.sweeps for plan in sweep.plans]
+    try:
+        return check_settings([*tests.plans, *swept_plans])
+    except PlanError as error:
+        raise pytest.UsageError(hide(str(error))) from None
 
 
 def _check_clusters(all_plans: Sequence[Plan]) -> None:
