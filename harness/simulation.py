@@ -7,7 +7,7 @@ import os
 import shlex
 import signal
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import cast
@@ -95,6 +95,7 @@ def cluster_of(plan: Plan, clock: VirtualClock, tuned: Tuning, *, keeps_events: 
         watch=Watchdog if tuned.inside else None,
         workers=tuned.workers or plan.has_jobs,
         jobs=plan.has_jobs,
+        drills=tuned.drills,
         clock=clock,
     )
 
@@ -124,14 +125,14 @@ def run_in_simulator(trial: Trial, cluster: SimCluster, logs: Path | None) -> No
     if trial.plan.has_jobs and not cluster.knobs.varies_jobs:
         trial.create_workload = lambda word, keys: Jobs(keys)
     trial.prepare(cluster)
-    with planted(trial.plan.mutant), _endless_loops_ended(cluster):
+    with planted(trial.plan.mutant), endless_loops_ended(lambda: loop.now_ns):
         loop.run_until_complete(trial.run(cluster, logs))
         cluster.finish()
 
 
 @contextlib.contextmanager
-def _endless_loops_ended(cluster: SimCluster) -> Iterator[None]:
-    """Raise EndlessError inside an event that computes for too long."""
+def endless_loops_ended(now_ns: Callable[[], int]) -> Iterator[None]:
+    """Raise EndlessError inside an event that computes for too long. now_ns: returns the simulated time"""
     if threading.current_thread() is not threading.main_thread():
         yield  # Other threads get no signals.
         return
@@ -141,11 +142,11 @@ def _endless_loops_ended(cluster: SimCluster) -> Iterator[None]:
 
     def check_progress(*_: object) -> None:
         nonlocal last_check_ns
-        if cluster.loop.now_ns == last_check_ns:
+        if now_ns() == last_check_ns:
             raise EndlessError(
                 f"stuck in a loop at {last_check_ns / 1e9:.3f} s: one event has used {ENDLESS_S:g} s of CPU time"
             )
-        last_check_ns = cluster.loop.now_ns
+        last_check_ns = now_ns()
 
     previous_handler = signal.signal(signal.SIGVTALRM, check_progress)
     signal.setitimer(signal.ITIMER_VIRTUAL, ENDLESS_S / 2, ENDLESS_S / 2)

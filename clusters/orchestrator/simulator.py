@@ -21,7 +21,7 @@ from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import observer, sites
 from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.simulation.draws import Draws
-from crosswind.clusters.orchestrator.simulation.drills.run import DRILLS, NODE_DRILLS, drill_violations
+from crosswind.clusters.orchestrator.simulation.drills.run import drill_violations, drills_of
 from crosswind.clusters.orchestrator.simulation.executors import (
     FAILED_UPLOAD_EVERY,
     RARELY_FAILED_UPLOAD_EVERY,
@@ -88,6 +88,7 @@ class SimCluster(Harms):
     keeps_events: whether nodes keep event logs, which are needed to check a saved run
     watch:        a factory for the observer of every step (checkers.inside.Watchdog); None for no observer
     jobs:         whether the workers run jobs, and the clients submit them
+    drills:       whether a watched run ends with the drills of its seed
 
     trace_hash: the hash of all steps so far. The same seed and schedule give the same hash on every machine.
     """
@@ -116,6 +117,7 @@ class SimCluster(Harms):
         clock: VirtualClock | None = None,
         workers: bool = True,
         jobs: bool = False,
+        drills: bool = True,
         **_: Any,
     ) -> None:
         super().__init__()
@@ -127,6 +129,7 @@ class SimCluster(Harms):
         self.workers = sites.WORKERS if workers else ()
         self.cluster_id = f"sim-{seed}"
         self.keeps_events = keeps_events
+        self._has_drills = drills
 
         # {node or worker: how often it has started}
         self.starts: dict[str, int] = {}
@@ -276,11 +279,9 @@ class SimCluster(Harms):
     def finish(self) -> None:
         """Check that the cluster has made progress since a fault last began or ended. Then run the drills."""
         self._end_period()
-        if self.watching is None:
+        if self.watching is None or not self._has_drills:
             return
-        drills = DRILLS if self.runs_jobs and self.knobs.varies_jobs else {}
-        if self.seed % LONG_LIFE_EVERY == 0:  # These hardly depend on the seed.
-            drills = drills | NODE_DRILLS
+        drills = drills_of(self.seed, jobs=self.runs_jobs and self.knobs.varies_jobs)
         for kind, message in drill_violations(self.seed, drills):
             self.watching.object(kind, message, self.loop.now_ns)
 

@@ -7,6 +7,7 @@ replaces: gRPC, threads, files, processes and the object store. benchmarks/matri
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
@@ -18,6 +19,7 @@ from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.harness.adapters.orchestrator import supported
 from crosswind.harness.planning.plan import DISK_CAPABILITIES, SIMULATOR, Plan
 from crosswind.harness.plugin.selection import Selection
+from crosswind.harness.search.drills import Drills
 from crosswind.harness.search.short_sweep import ShortSweep
 from crosswind.harness.search.sweep import Campaign
 from crosswind.nemesis import NEMESES
@@ -93,16 +95,23 @@ def add_matrix(selection: Selection, options: Options) -> None:
 def _add_sweeps(selection: Selection, options: Options) -> None:
     base = Plan("append", ("none",), **{**options, "cluster": SIMULATOR})
     if base.nodes < NEMESES["swarm"].min_nodes:
-        selection.left_out.append("the sweeps: their faults need three nodes")
+        selection.left_out.append("the sweeps and their drills: the sweeps' faults need three nodes")
         return
     if base.checks:
         selection.left_out.append("your own checks, in the sweeps: they judge only stored runs")
 
     first_seed = base.seed * SEEDS_APART % 2**62
+    swept_plans: list[Plan] = []
     for name, plan_of, count in (("raft", _raft_plan, RAFT_SEEDS), ("jobs", _jobs_plan, JOB_SEEDS)):
         seeds = range(first_seed, first_seed + count)
         plans = tuple(replace(plan_of(seed), **{**options, "seed": seed}) for seed in seeds)
         selection.sweeps.append(ShortSweep(f"{name}-sweep-{base.variant}", plans))
+        swept_plans += plans
+
+    command = ["pytest", "-m", "nemesis", "-k", "drills", f"--seed={base.seed}"]
+    if base.mutant is not None:
+        command.append(f"--mutant={base.mutant}")
+    selection.drills.append(Drills(f"drills-{base.variant}", tuple(swept_plans), shlex.join(command)))
 
 
 def _add_run(selection: Selection, run: DefaultRun, base: Plan, options: Options) -> None:

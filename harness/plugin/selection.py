@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 from crosswind.harness.planning.plan import Plan
 
 if TYPE_CHECKING:
+    from crosswind.harness.search.drills import Drills
     from crosswind.harness.search.short_sweep import ShortSweep
 
 
 @dataclass
 class Selection:
-    """The sweeps and the runs of a session. Each is one test.
+    """The sweeps, the drills and the runs of a session. Each is one test.
 
     seeds:    the values of --seed that select the same tests again
     is_matrix: whether the tests include the default matrix (matrix.py)
@@ -25,3 +26,4 @@ class Selection:
     sweeps: list[ShortSweep] = field(default_factory=list)
     plans: list[Plan] = field(default_factory=list)
     left_out: list[str] = field(default_factory=list)
+    drills: list[Drills] = field(default_factory=list)

@@ -31,9 +31,10 @@ from crosswind.reports.terminal.text import run_table
 from crosswind.reports.words import visible
 
 if TYPE_CHECKING:
+    from crosswind.harness.search.drills import Drills
     from crosswind.harness.search.short_sweep import ShortSweep
 
-Test = TypeVar("Test", Plan, "ShortSweep")
+Test = TypeVar("Test", Plan, "ShortSweep", "Drills")
 
 # The first part of a run's node id, where other tests have their file.
 NODE = "crosswind"
@@ -59,6 +60,7 @@ class RunSession:
         self.plans = self._selection.plans
         self._runs = _named(self.plans)
         self._sweeps = _named(self._selection.sweeps)
+        self._drills = _named(self._selection.drills)
         if self._worker_input is None:
             self._selection.left_out += _check_settings(self._selection)
             _check_clusters(self.plans)
@@ -144,11 +146,16 @@ class RunSession:
             from crosswind.harness.plugin.sweep_item import SweepItem  # It imports gRPC.
 
             add(SweepItem, name, sweep=sweep)
+        for name, drills in self._drills.items():
+            from crosswind.harness.plugin.drills_item import DrillsItem
+
+            add(DrillsItem, name, drills=drills)
         for name, plan in self._runs.items():
             add(RunItem, name, plan=plan)
         reporter = self._config.pluginmanager.get_plugin("terminalreporter")
         if reporter is not None:
-            reporter._numcollected += len(self._sweeps) + len(self._runs)  # for its line "collected 9 items"
+            # This is for its line "collected 9 items".
+            reporter._numcollected += len(self._sweeps) + len(self._drills) + len(self._runs)
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
@@ -177,7 +184,8 @@ class RunSession:
         """Return the runs with which `--lf` repeats a failed test. Of a sweep, that is its failed seed, or all."""
         if name in self._runs:
             return [self._runs[name]]
-        plans = self._sweeps[name].plans
+        # A simulated run by itself ends with the drills of its seed, so it also repeats a failed drill.
+        plans = self._drills[name].plans if name in self._drills else self._sweeps[name].plans
         return [plan for plan in plans if plan.seed == row.get("failed_seed")] or list(plans)
 
     @pytest.hookimpl(tryfirst=True)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from crosswind.checkers.verdict import Validity
+from crosswind.clusters.orchestrator.simulation.knobs import Tuning
 from crosswind.harness import simulation
 from crosswind.harness.commands import pasteable
 from crosswind.harness.planning.plan import Plan
@@ -36,7 +37,7 @@ class ShortSweep:
         tally = Tally()
         for plan in self.plans:
             try:
-                tally.add(probe(plan, with_events=True))
+                tally.add(probe(plan, tuning=_without_drills(plan), with_events=True))
             except Exception as error:
                 error.add_note(f"reproduce: {pasteable(plan.command)}")
                 raise
@@ -74,7 +75,7 @@ def counterexample(failed_run: Probe, runs: Path) -> Counterexample:
     """Shrink a failed run, and save the smallest one with its report. Raises RecordError."""
     plan = failed_run.plan
     kinds = tuple(finding.kind for finding in failed_run.findings)
-    smallest = Saved(plan, failed_run.schedule, simulation.tuning(plan), "", kinds)
+    smallest = Saved(plan, failed_run.schedule, _without_drills(plan), "", kinds)
     try:
         shrunk = shrink(smallest, SHRINK_LIMIT_S)
     except CannotShrinkError:
@@ -102,3 +103,8 @@ def counterexample(failed_run: Probe, runs: Path) -> Counterexample:
         pasteable(simulation.replay_command(directory)),
     ]
     return Counterexample(directory, "\n".join(lines))
+
+
+def _without_drills(plan: Plan) -> Tuning:
+    """Return the settings of a sweep's run. Its drills are a test of their own (drills.py)."""
+    return replace(simulation.tuning(plan), drills=False)

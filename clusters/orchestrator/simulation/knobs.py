@@ -163,8 +163,10 @@ class Tuning:
     """The extra settings of a simulated run.
 
     inside: whether to check the nodes' internal state at every step, in addition to what their clients see
+    drills: whether a run with `inside` ends with the drills of its seed
     """
 
     knobs: Knobs
     workers: bool = True
     inside: bool = True
+    drills: bool = True

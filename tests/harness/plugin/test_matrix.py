@@ -1,6 +1,7 @@
 """What `pytest -m nemesis` runs, and what it says."""
 
 import json
+import shlex
 from collections import Counter
 from pathlib import Path
 
@@ -8,15 +9,16 @@ import pytest
 
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator.simulation.drills.run import DRILLS, NODE_DRILLS
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.plugin import matrix
 from crosswind.harness.plugin.options import selection
 from crosswind.harness.run import run_plan
 from crosswind.harness.search.probe import probe
 from crosswind.harness.search.replay import replay
-from crosswind.harness.search.short_sweep import validity_of
-from crosswind.harness.search.sweep import Tally
-from crosswind.system.orchestrator.control_plane import codec
+from crosswind.harness.search.short_sweep import ShortSweep, validity_of
+from crosswind.harness.search.sweep import Campaign, Tally
+from crosswind.system.orchestrator.control_plane import codec, requests
 
 
 @pytest.fixture
@@ -87,6 +89,42 @@ def test_a_failed_sweep_gives_a_shrunk_run_that_repeats(pytester):
     directory = Path(done.outlines[done.outlines.index("reproduce (the same every time):") + 1].split()[-1])
     assert json.loads((directory / "run.json").read_text())["command"].endswith(f"replay {directory}")
     assert replay(directory, pytester.path / "again").validity is Validity.NO
+    pytester.runpytest_subprocess("--lf").assert_outcomes(failed=1)
+
+
+def test_the_drills_are_those_of_all_seeds_of_the_sweeps(select, monkeypatch):
+    for table in (DRILLS, NODE_DRILLS):
+        for kind in table:
+            monkeypatch.setitem(table, kind, lambda rng: None)
+    [drills] = select().drills
+    assert drills.run() == (dict.fromkeys(DRILLS, 8) | dict.fromkeys(NODE_DRILLS, 3), None)
+
+
+@pytest.mark.slow
+def test_a_drill_that_never_ends_fails(select, monkeypatch):
+    def spin(rng):
+        while True:
+            rng.random()
+
+    monkeypatch.setattr("crosswind.harness.simulation.ENDLESS_S", 0.1)
+    monkeypatch.setitem(NODE_DRILLS, "node-files", spin)
+    _, failure = select().drills[0].run()
+    assert "stuck in a loop" in failure.message
+
+
+@pytest.mark.slow
+def test_a_sweep_is_not_credited_with_what_a_drill_finds(monkeypatch):
+    monkeypatch.setitem(requests.LIMITS_BYTES, "key", 2000)
+    assert ShortSweep("raft", (Campaign().plan(16),)).run().found == []
+
+
+@pytest.mark.slow
+def test_a_failed_drill_has_its_own_row_and_a_command_that_repeats_it(pytester):
+    pytester.makeconftest(f"import {requests.__name__} as requests\nrequests.LIMITS_BYTES['key'] = 2000")
+    done = pytester.runpytest_subprocess("-m", "nemesis", "-k", "drills and sweep", "--seed=1")
+    done.stdout.fnmatch_lines(["crosswind::drills-*: FAIL  node-keys: *", "drills-* (components)  FAIL *"])
+    command = done.stdout.str().partition("check your fix: ")[2].splitlines()[0]
+    pytester.runpytest_subprocess(*shlex.split(command)[1:]).assert_outcomes(failed=1)
     pytester.runpytest_subprocess("--lf").assert_outcomes(failed=1)
 
 

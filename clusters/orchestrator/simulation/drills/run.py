@@ -32,6 +32,14 @@ NODE_DRILLS = {
     "node-routes": routes.drill,
     "node-transfers": transfers.drill,
 }
+# The drills of a node hardly depend on the seed, so only one seed in this many has them.
+NODE_DRILLS_EVERY = 16
+
+
+def drills_of(seed: int, *, jobs: bool) -> Mapping[str, Callable[[Random], None]]:
+    """Return the drills that belong to a simulated run. jobs: whether that run has jobs"""
+    drills = DRILLS if jobs else {}
+    return drills | NODE_DRILLS if seed % NODE_DRILLS_EVERY == 0 else drills
 
 
 def drill_violations(
