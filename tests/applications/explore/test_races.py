@@ -191,6 +191,8 @@ def test_the_printed_test_does_not_pass_if_other_requests_take_a_workers_turn(se
 
     result = explored(system(), scenario)
     source = text.scripted_test(result, result.failures[0])
+    # The order alone misses the bug.
+    run_printed(source.replace(", steps=steps", ""), system(BEATS="yes"), scenario)
     with pytest.raises(crosswind.NoEffect, match=r"`worker -> kv: INCRBY`, but .* `worker -> kv: GET`"):
         run_printed(source, system(BEATS="yes"), scenario)
     with pytest.raises(AssertionError, match="nobody"):
