@@ -3,6 +3,7 @@
     python -m benchmarks.matrix raft                          # the planted bugs of Raft; or: jobs
     python -m benchmarks.matrix raft --flags=--cluster=local  # the real runs alone
     python -m benchmarks.matrix drawn --seed 2                # needs `pip install cosmic-ray`
+    python -m benchmarks.matrix stored                        # the changes of drawn.json, at their commit
 
 The command runs in a copy of the checkout, so that a mutation never touches your files.
 """
@@ -23,18 +24,30 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
+from enum import StrEnum
 from pathlib import Path
 
 from pytest import ExitCode
 
-from benchmarks.matrix import mutations
+from benchmarks.matrix import mutations, stored
+from crosswind.clusters.orchestrator.simulation.drills.run import DRILLS, NODE_DRILLS
 from crosswind.system.orchestrator.mutants import JOB_MUTANTS, MUTANTS
 
 ROOT = Path(__file__).parents[2]
 COMMAND = (sys.executable, "-m", "pytest", "-m", "nemesis", "-n", "2")
 # The line that the command prints as soon as a test does not pass.
 ANNOUNCEMENT = re.compile(r"crosswind::(\S+): (.*)")
-UNDECIDED = ("UNKNOWN", "VACUOUS")
+# The start of an announced verdict. In the simulator, the kind of violation follows.
+FAILURE = re.compile(r"FAIL  (?P<kind>[^:]*)")
+
+
+class Outcome(StrEnum):
+    """How the command has ended. A bug is credited to the first test that gives the verdict FAIL."""
+
+    RUN = "found by a run"
+    DRILL = "found by a drill"
+    UNDECIDED = "undecided"
+    MISSED = "missed"
 
 
 @dataclass(frozen=True)
@@ -44,25 +57,32 @@ class Case:
     name: str
     flags: Sequence[str] = ()
     patch: AbstractContextManager[None] = field(default_factory=contextlib.nullcontext)
+    set_aside: str | None = None
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("bugs", choices=("raft", "jobs", "drawn"))
-    parser.add_argument("--seed", type=int, default=1, help="decides the draw, and the seed of each command")
+    parser.add_argument("bugs", choices=("raft", "jobs", "drawn", "stored"))
+    parser.add_argument("--seed", type=int, help="decides the draw, and the seed of each command")
     parser.add_argument("--count", type=int, default=60, help="how many mutations to draw")
     parser.add_argument("--only", type=int, nargs="+", metavar="N", help="run only the bugs of these numbers")
     parser.add_argument("--list", action="store_true", help="print the bugs with their numbers, and stop")
     parser.add_argument("--flags", type=shlex.split, default=[], help="more flags for pytest")
     options = parser.parse_args()
 
+    is_stored = options.bugs == "stored"
+    if options.seed is None:
+        options.seed = stored.load().seed if is_stored else 1
+
     outcomes = []
-    with copy_of_checkout() as checkout:
+    with stored.load().checkout() if is_stored else copy_of_checkout() as checkout:
         for number, case in enumerate(cases(options, checkout), 1):
             if options.only and number not in options.only:
                 continue
             print(f"{number:2} {case.name}", flush=True)
-            if options.list:
+            if case.set_aside:
+                print(f"   set aside: {case.set_aside}")
+            if options.list or case.set_aside:
                 continue
             started_s = time.monotonic()
             seed = 1000 * options.seed + 10 * number
@@ -71,10 +91,17 @@ def main() -> None:
             outcomes.append(outcome)
             print(f"   {outcome} after {time.monotonic() - started_s:.0f} s: {reason}", flush=True)
     if outcomes:
-        print(f"found {outcomes.count('found')} of {len(outcomes)}; {outcomes.count('undecided')} undecided")
+        print(
+            f"of {len(outcomes)}: " + ", ".join(f"{outcomes.count(outcome)} {outcome}" for outcome in Outcome)
+        )
 
 
 def cases(options: argparse.Namespace, checkout: Path) -> list[Case]:
+    if options.bugs == "stored":
+        return [
+            Case(str(change), patch=change.applied(checkout), set_aside=change.set_aside)
+            for change in stored.load().changes
+        ]
     if options.bugs == "drawn":
         drawn = mutations.draw(checkout, options.seed, options.count)
         return [Case(mutation.describe(checkout), patch=mutation.applied(checkout)) for mutation in drawn]
@@ -97,10 +124,11 @@ def copy_of_checkout() -> Iterator[Path]:
         yield shutil.copytree(ROOT, Path(folder, "checkout"), symlinks=True, ignore=not_source)
 
 
-def run_until_failure(checkout: Path, flags: Sequence[str]) -> tuple[str, str]:
-    """Run the command. Return "found", "missed" or "undecided", and the line of its output that says why.
+def run_until_failure(checkout: Path, flags: Sequence[str]) -> tuple[Outcome, str]:
+    """Run the command. Return its outcome, and the line of its output that says why.
 
-    A command that ends red without a violation is undecided, since a busy machine can cause that too.
+    A command that ends red without the verdict FAIL is undecided. A busy machine, or an error in the harness, can cause
+    that too.
     """
     environment = os.environ | {"PYTHONPATH": str(checkout), "PYTHONUNBUFFERED": "1"}
     undecided = ""
@@ -118,14 +146,17 @@ def run_until_failure(checkout: Path, flags: Sequence[str]) -> tuple[str, str]:
             for line in process.stdout or ():
                 last_line = line.strip("= \n") or last_line
                 announcement = ANNOUNCEMENT.match(line)
-                if announcement and announcement[2].startswith(UNDECIDED):
-                    undecided = last_line
-                elif announcement:
-                    return "found", last_line
-            if undecided:
-                return "undecided", undecided
-            # Any other exit code means that the broken code cannot even be imported.
-            return ("missed" if process.wait() in (ExitCode.OK, ExitCode.USAGE_ERROR) else "found"), last_line
+                if not announcement:
+                    continue
+                failure = FAILURE.match(announcement[2])
+                # A sweep also fails if a checker cannot decide.
+                if failure and failure["kind"] != "undecided":
+                    is_drill = failure["kind"] in DRILLS | NODE_DRILLS
+                    return (Outcome.DRILL if is_drill else Outcome.RUN), last_line
+                undecided = last_line
+            if undecided or process.wait() != ExitCode.OK:
+                return Outcome.UNDECIDED, undecided or last_line
+            return Outcome.MISSED, last_line
         finally:
             # A cluster's supervisor ends its nodes when the harness is gone.
             with contextlib.suppress(ProcessLookupError):
