@@ -14,6 +14,7 @@ import pytest
 from crosswind._bugs import EXIT_INTERNAL
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import temporary
+from crosswind.harness.adapters.unused_settings import check_settings
 from crosswind.harness.defaults import MARK, draw_seed
 from crosswind.harness.errors import PlanError
 from crosswind.harness.hang_report import answering_sigquit
@@ -30,9 +31,10 @@ from crosswind.reports.terminal.text import run_table
 from crosswind.reports.words import visible
 
 if TYPE_CHECKING:
+    from crosswind.harness.search.drills import Drills
     from crosswind.harness.search.short_sweep import ShortSweep
 
-Test = TypeVar("Test", Plan, "ShortSweep")
+Test = TypeVar("Test", Plan, "ShortSweep", "Drills")
 
 # The first part of a run's node id, where other tests have their file.
 NODE = "crosswind"
@@ -58,7 +60,9 @@ class RunSession:
         self.plans = self._selection.plans
         self._runs = _named(self.plans)
         self._sweeps = _named(self._selection.sweeps)
+        self._drills = _named(self._selection.drills)
         if self._worker_input is None:
+            self._selection.left_out += _check_settings(self._selection)
             _check_clusters(self.plans)
 
         self._progress_folder = Path(
@@ -142,11 +146,16 @@ class RunSession:
             from crosswind.harness.plugin.sweep_item import SweepItem  # It imports gRPC.
 
             add(SweepItem, name, sweep=sweep)
+        for name, drills in self._drills.items():
+            from crosswind.harness.plugin.drills_item import DrillsItem
+
+            add(DrillsItem, name, drills=drills)
         for name, plan in self._runs.items():
             add(RunItem, name, plan=plan)
         reporter = self._config.pluginmanager.get_plugin("terminalreporter")
         if reporter is not None:
-            reporter._numcollected += len(self._sweeps) + len(self._runs)  # for its line "collected 9 items"
+            # This is for its line "collected 9 items".
+            reporter._numcollected += len(self._sweeps) + len(self._drills) + len(self._runs)
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
@@ -175,7 +184,8 @@ class RunSession:
         """Return the runs with which `--lf` repeats a failed test. Of a sweep, that is its failed seed, or all."""
         if name in self._runs:
             return [self._runs[name]]
-        plans = self._sweeps[name].plans
+        # A simulated run by itself ends with the drills of its seed, so it also repeats a failed drill.
+        plans = self._drills[name].plans if name in self._drills else self._sweeps[name].plans
         return [plan for plan in plans if plan.seed == row.get("failed_seed")] or list(plans)
 
     @pytest.hookimpl(tryfirst=True)
@@ -262,6 +272,15 @@ def _temporary(config: pytest.Config) -> str:
         raise pytest.UsageError(f"no temporary directory can be made: {error}") from None
     config.add_cleanup(directory.cleanup)
     return directory.name
+
+
+def _check_settings(tests: Selection) -> list[str]:
+    """Return notes on the user's settings that the tests do not use. Raises pytest.UsageError."""
+    swept_plans = [plan for sweep in tests.sweeps for plan in sweep.plans]
+    try:
+        return check_settings([*tests.plans, *swept_plans])
+    except PlanError as error:
+        raise pytest.UsageError(hide(str(error))) from None
 
 
 def _check_clusters(all_plans: Sequence[Plan]) -> None:
