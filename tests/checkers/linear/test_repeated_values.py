@@ -33,7 +33,6 @@ def agrees(model: Model, operations: list[Operation], decision: Decision | None)
     return valid
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name", "way"), [("queue", search_fifo), ("stack", search_lifo)])
 def test_the_search_from_element_to_element_agrees_with_brute_force(name: str, way: Way) -> None:
     rng = random.Random(name)
