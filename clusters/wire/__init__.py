@@ -3,7 +3,7 @@
 machine/capture.py  copies the bytes, in the proxies or in netns/sniffer.py
 decoders/           turn bytes into calls with named fields. They know nothing of Raft's rules
 translation.py      passes them through the user's `translate`
-mapping.py          finds the paper's fields among these, by the names in vocabulary.py
+mapping.py          finds the paper's fields among these, with names.py and the aliases in vocabulary.py
 conversation.py     pairs the requests and replies of one connection
 confirmation/       checks the mapping against what the messages must show; remedy.py writes the line that mends it
 participants.py     knows the voters, and which process sent a message

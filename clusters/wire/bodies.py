@@ -21,6 +21,7 @@ from crosswind._raft_messages import (
 from crosswind.clusters.wire.decoders.call import Call, Typed
 from crosswind.clusters.wire.mapping import FieldMapping, Unclear
 from crosswind.clusters.wire.match_index import MatchIndices
+from crosswind.clusters.wire.remedy import Remedy
 from crosswind.clusters.wire.vocabulary import MEMBERSHIP, plain
 from crosswind.system.raft import Raft
 
@@ -56,7 +57,7 @@ class Bodies:
         elif kind == "AppendEntriesReply":
             body = AppendEntriesReply(term, values["success"], values.get("match_index"))
         elif kind == "Heartbeat":
-            body = AppendEntries(term, 0, 0, 0)
+            body = AppendEntries(term, 0, 0, values.get("leader_commit", 0))
         elif kind in ("RequestVote", "PreVote"):
             body = RequestVote(term, values["last_log_index"], values["last_log_term"], is_pre_vote)
         elif kind in ("RequestVoteReply", "PreVoteReply"):
@@ -71,7 +72,10 @@ class Bodies:
         if self._group is None:
             self._group = group
         if group != self._group:
-            raise Unclear("the messages belong to several Raft groups; start the system with one group")
+            raise Unclear(
+                "the messages belong to several Raft groups; start the system with one group, or if that field names"
+                f" no group, write {Remedy(fields=dict.fromkeys(self._mapping.paths_of('group')))}"
+            )
 
     def _entry(self, fields: object, has_schema: bool) -> Entry:
         if not isinstance(fields, dict):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from collections import defaultdict, deque
 from typing import NamedTuple
 
@@ -12,7 +13,7 @@ from crosswind._raft_messages import AppendEntries, AppendEntriesReply, Body, In
 from crosswind.clusters.wire.bodies import Bodies
 from crosswind.clusters.wire.decoders.call import BODY, Call, Unreadable
 from crosswind.clusters.wire.mapping import FieldMapping, Mapped, Unclear
-from crosswind.clusters.wire.remedy import Remedy, without_replies
+from crosswind.clusters.wire.remedy import Remedy, literal, without_replies
 
 _READ_BODY = f'read fields["{BODY}"] in Raft(translate=…)'
 
@@ -128,30 +129,50 @@ class Conversation:
         """Read the reply to a call that is no request of Raft. A node may fetch its messages with such a call."""
         if call.kind:
             return self._map(call)
-        if call.fields and self._mapping.has_field(call, "AppendEntries", "prev_log_index", "prev_log_term"):
-            raise Unclear(
-                f"the reply to {call.name!r:.100} seems to hold a request of Raft; say which with Raft(translate=…),"
-                f" or ignore it with {Remedy(calls={call.name: None})}"
+        if call.fields and (kind := self._request_in(call)):
+            remedy = Remedy(
+                computed={f"call == {literal(f'{call.name:.100}Reply')}": {"call": literal(kind)}}
             )
+            raise Unclear(
+                f"the reply to {call.name!r:.100} seems to hold {kind}; if it always does, and from a leader, write"
+                f" {remedy}, or if it never changes a node's log, {Remedy(calls={call.name: None})}"
+            )
+        return None
+
+    def _request_in(self, call: Call) -> str | None:
+        """Return the kind of request whose fields a reply has."""
+        if self._mapping.has_field(call, "AppendEntries", "prev_log_index", "prev_log_term"):
+            return "AppendEntries"
+        if "snapshot" in call.name.lower() and self._mapping.has_field(
+            call, "InstallSnapshot", "last_included_term"
+        ):
+            return "InstallSnapshot"
+        return None
+
+    def _read_heartbeat_reply(self, call: Call, heartbeat: Body) -> Read | None:
+        """Read the reply only if it tells of the log. Its `success` often just says that the heartbeat arrived."""
+        tells_of_log = call.kind or self._mapping.has_field(call, "AppendEntriesReply", "match_index")
+        reply = self._map(call, "AppendEntriesReply") if tells_of_log else None
+        if reply is None or call.kind:
+            return reply
+        return reply._replace(body=replace(reply.body, success=reply.body.term <= heartbeat.term))
+
+    def _read_error(self, call: Call, kind: str) -> Read | None:
+        """Read a refusal that comes with an error's status. Any other error is no reply of Raft."""
+        with contextlib.suppress(Unclear):
+            if self._mapping.has_field(call, kind, "term"):
+                reply = self._map(call, kind)
+                return reply if reply and reply.body.term else None
+            if kind == "AppendEntriesReply" and self._mapping.has_field(call, kind, "success"):
+                reply = self._map(dataclasses.replace(call, fields={**call.fields, "term": 0}), kind)
+                return reply if reply and not reply.mapped.values.get("success") else None
         return None
 
     def _read_reply(self, call: Call, request: Read) -> Read | None:
         if request.kind == "Heartbeat":
-            tells_of_log = call.kind or self._mapping.has_field(call, "AppendEntriesReply", "match_index")
-            reply = self._map(call, "AppendEntriesReply") if tells_of_log else None
-            if (
-                reply
-                and isinstance(reply.body, AppendEntriesReply)
-                and not reply.mapped.plan.paths["success"]
-            ):
-                return reply._replace(body=replace(reply.body, success=reply.body.term <= request.body.term))
-            return reply
+            return self._read_heartbeat_reply(call, request.body)
         if call.is_error:
-            # A refusal may come with an error's status. Any other error is no reply of Raft.
-            with contextlib.suppress(Unclear):
-                reply = self._map(call, f"{request.kind}Reply") if call.fields else None
-                return reply if reply and reply.body.term else None
-            return None
+            return self._read_error(call, f"{request.kind}Reply")
         if call.problem:
             raise Unreadable(
                 f"in its reply, {call.problem}; if that is only a receipt, write {without_replies(call.name)},"

@@ -10,7 +10,8 @@ from types import NoneType
 from typing import Any, NamedTuple
 
 from crosswind.clusters.wire import vocabulary
-from crosswind.clusters.wire.decoders.call import Call, Unreadable
+from crosswind.clusters.wire.decoders.call import QUERY, Call, Unreadable
+from crosswind.clusters.wire.names import Names, Shape, may_be_raft, recognise
 from crosswind.clusters.wire.remedy import Remedy, without_replies
 from crosswind.clusters.wire.vocabulary import FIELDS, OUTCOMES, plain
 from crosswind.system.raft import Raft
@@ -22,13 +23,8 @@ _MAX_NESTED_FIELDS = 16
 _MAX_LISTED = 8
 # Each request of Raft has a term, and the index and the term of an entry.
 _MIN_NUMBERS = 3
-# {the paper's type: the types that `_convert` may turn into it}
-_CONVERTIBLE: dict[type, tuple[type, ...]] = {int: (int, float, str), bool: (int,), list: (list, tuple, dict)}
 # What -1 becomes in an unsigned field of 32 or 64 bits.
 _UNSIGNED_MINUS_ONE = (2**32 - 1, 2**64 - 1)
-
-# {a field's path, such as "header.term": the type of its value}
-Shape = Mapping[str, type]
 
 
 class Unclear(Unreadable):
@@ -43,6 +39,7 @@ class Plan:
     paths:        {the paper's field: the system's fields that hold it}. A required field without any is read as zero
     unread:       the system's other fields, without those that the user ignores
     user_defined: the paper's fields that the user has named or computed, and "call" if that holds for the kind
+    vouched:      the paper's fields that the user maps to themselves, and so declares as zero if they are left out
     is_complete:  whether the format shows that the call has no further fields
     """
 
@@ -51,6 +48,7 @@ class Plan:
     paths: dict[str, list[str]]
     unread: tuple[str, ...]
     user_defined: frozenset[str]
+    vouched: frozenset[str]
     is_complete: bool
 
     def read(self, flat: Mapping[str, Any]) -> dict[str, Any]:
@@ -72,54 +70,6 @@ class Mapped(NamedTuple):
     plan: Plan
     values: dict[str, Any]
     fields: Mapping[str, Any]
-
-
-class _Names:
-    """Finds the paper's fields among those of one message.
-
-    scopes: what may stand before a field's name in a correction: the system's name for the call, and the paper's
-    """
-
-    def __init__(self, raft: Raft, scopes: tuple[str, ...], shape: Shape, *, is_translated: bool) -> None:
-        self._corrections = raft.fields
-        self._scopes = scopes
-        self._is_translated = is_translated
-        self.meanings = {path: plain(meaning) for path in shape if (meaning := self._meaning(path))}
-        self.shape = {path: shape[path] for path in self.meanings}
-
-    def has(self, kind: str, *fields: str) -> bool:
-        return any(self._named(kind, ours) for ours in fields)
-
-    def find(self, kind: str, ours: str) -> list[str]:
-        """Return the outermost fields that may be the paper's field `ours`. What the user says comes first."""
-        expected = FIELDS[kind][ours].type
-        matches = self._named(kind, ours)
-        if expected is not object:
-            matches = [path for path in matches if issubclass(self.shape[path], _CONVERTIBLE[expected])]
-            if self._is_translated and ours in self.shape:
-                return [ours] if ours in matches else []
-            matches = [path for path in matches if self._correction_key(path)] or matches
-        depth = min((path.count(".") for path in matches), default=0)
-        return sorted(path for path in matches if path.count(".") == depth)
-
-    def is_user_defined(self, path: str, ours: str) -> bool:
-        return (self._is_translated and path == ours) or self._correction_key(path) is not None
-
-    def _named(self, kind: str, ours: str) -> list[str]:
-        aliases = FIELDS[kind][ours].aliases
-        return [path for path, meaning in self.meanings.items() if re.fullmatch(aliases, meaning)]
-
-    def _meaning(self, path: str) -> str | None:
-        """Return the user's correction of a field, or else the end of its path."""
-        if key := self._correction_key(path):
-            return self._corrections[key]
-        parts = path.split(".")
-        with_parent = "".join(parts[-2:])
-        return with_parent if vocabulary.POSITION.fullmatch(plain(with_parent)) else parts[-1]
-
-    def _correction_key(self, path: str) -> str | None:
-        keys = (*(f"{scope}.{path}" for scope in self._scopes), path, path.rpartition(".")[2])
-        return next((key for key in keys if key in self._corrections), None)
 
 
 class FieldMapping:
@@ -156,6 +106,8 @@ class FieldMapping:
         """
         kind = call.kind or kind
         flat = call.fields if kind == "Entry" else _flatten(call.fields)
+        if QUERY in call.metadata and self._has_term(call.metadata[QUERY]):
+            flat = {**call.metadata[QUERY], **flat}
         paths = tuple(flat)
         name = call.name
         if kind is None:
@@ -169,7 +121,11 @@ class FieldMapping:
     def has_field(self, call: Call, kind: str, *fields: str) -> bool:
         """Return whether a call has one of these fields of the paper."""
         shape = {str(path): type(value) for path, value in _flatten(call.fields).items()}
-        return _Names(self._raft, (call.name, kind), shape, is_translated=False).has(kind, *fields)
+        return Names(self._raft, (call.name, kind), shape, is_translated=False).has(kind, *fields)
+
+    def paths_of(self, ours: str) -> list[str]:
+        """Return the system's fields that have been read as one of the paper's."""
+        return sorted({path for paths in self._used.values() for path in paths.get(ours, ())})
 
     def ignores(self, name: str) -> bool:
         key = self._call_key(name)
@@ -199,11 +155,19 @@ class FieldMapping:
                 pairs.append(ours if theirs == [ours] else f"{ours}={'+'.join(theirs) or '(left out)'}")
             title = kind if kind.startswith(name) else f"{kind} ({name})"
             lines.append(f"{title}: {', '.join(pairs) or 'no fields'}")
+        if any(kind == "Heartbeat" for kind, _ in self._used):
+            lines.append(
+                "not judged: whether a follower obeys a Heartbeat; mapped to AppendEntries, it would be"
+            )
         if self._unread_entry_fields:
             lines.append(f"not compared in entries: {', '.join(self._unread_entry_fields)}")
         if self._other_calls:
             lines.append(f"not Raft's: {', '.join(self._other_calls.values())}")
         return lines
+
+    def _has_term(self, query: Mapping[str, str]) -> bool:
+        numbers = {name: value for name, value in query.items() if as_number(value) is not None}
+        return self.has_field(Call("", 0, numbers), "Heartbeat", "term")
 
     def _call_key(self, name: str) -> str | None:
         """Return the key of the user's `calls` that applies to a name."""
@@ -230,13 +194,13 @@ class FieldMapping:
         if kind is None and (key := self._call_key(name)) is not None:
             kind = self._raft.calls[key]
         elif kind is None:
-            kind = _recognise(name, _Names(self._raft, (name,), shape, is_translated=is_translated))
+            kind = _recognise(name, Names(self._raft, (name,), shape, is_translated=is_translated))
             user_defined.clear()
         if kind is None:
             self._note_other_call(name, shape)
             return None
 
-        names = _Names(self._raft, (name, kind), shape, is_translated=is_translated)
+        names = Names(self._raft, (name, kind), shape, is_translated=is_translated)
         if kind in OUTCOMES and not names.shape:
             return None
         found = {ours: names.find(kind, ours) for ours in FIELDS[kind]}
@@ -248,7 +212,8 @@ class FieldMapping:
         unread = tuple(path for path in names.shape if path not in claimed)
         # A nested message that is not set hides its fields.
         is_complete = has_schema and NoneType not in types
-        plan = Plan(kind, name, found, unread, frozenset(user_defined), is_complete)
+        vouched = frozenset(ours for ours in found if self._raft.fields.get(ours) == ours)
+        plan = Plan(kind, name, found, unread, frozenset(user_defined), vouched, is_complete)
 
         self._check_fields(plan, names.shape)
         _check_no_receipt(plan, names.shape)
@@ -288,8 +253,10 @@ class FieldMapping:
                 )
             # Only the first piece of a snapshot may say what it covers.
             is_needed = ours == "term" or (plan.kind == "InstallSnapshot" and not earlier_paths.get(ours))
-            if is_needed and not paths:
-                numbers = [path for path in plan.unread if shape[path] is int]
+            numbers = [path for path in plan.unread if shape[path] is int]
+            # The first pre-vote may have the term 0, and leave it out.
+            may_be_zero = not numbers and (plan.kind == "PreVote" or "is_pre_vote" in plan.paths)
+            if is_needed and not paths and not may_be_zero:
                 example = vocabulary.closest(ours, numbers or ["YOUR_FIELD"])
                 # A system has one word for a term in all its calls, but its other words may differ in meaning.
                 key = example.rpartition(".")[2] if ours == "term" else f"{plan.kind}.{example}"
@@ -299,40 +266,17 @@ class FieldMapping:
                 )
 
 
-def _recognise(name: str, names: _Names) -> str | None:
+def _recognise(name: str, names: Names) -> str | None:
     """Return the kind of a message that answers no known request; None if it is not Raft's. Raises Unclear."""
-    has_position = names.has("AppendEntries", "prev_log_index", "prev_log_term")
-    if not (has_position or names.has("RequestVote", "term", "last_log_term")):
+    if not may_be_raft(name, names):
         return None
-
-    # In an envelope, the field around the term names the call.
-    title = plain(name + "".join(names.find("Heartbeat", "term")))
-    words = " ".join(names.meanings.values())
-    is_snapshot = "snapshot" in title or "lastinclude" in words
-    is_reply = names.has("RequestVoteReply", "vote_granted") or re.search("reply|resp|result", title)
-    kind = None
-    if vocabulary.OTHER_CALL.search(title) and not has_position:
-        # A name such as TransferSnapshot points both ways.
-        if not (is_snapshot or "vote" in title or "append" in title):
-            return None
-    elif has_position or "append" in title or names.has("AppendEntries", "entries"):
-        kind = "AppendEntries"
-    elif is_snapshot:
-        kind = "InstallSnapshot"
-    elif "vote" in title or "candidate" in words or "grant" in words:
-        kind = "PreVote" if "prevote" in title else "RequestVote"
-    elif names.has("AppendEntriesReply", "success", "match_index"):
-        kind = "AppendEntries"
-    elif "heartbeat" in title and "leader" in words and not is_reply:
-        kind = "Heartbeat"
-
-    if kind is None:
-        raise Unclear(
-            f"it is unclear which call {_show(name, names.shape)} is; write {Remedy(calls={name: None})} to ignore it,"
-            f" or in place of None one of {', '.join(vocabulary.CALLS)}; if it carries several of these, tell them"
-            " apart with Raft(translate=…)"
-        )
-    return f"{kind}Reply" if is_reply else kind
+    if kind := recognise(name, names):
+        return kind
+    raise Unclear(
+        f"it is unclear which call {_show(name, names.shape)} is; write {Remedy(calls={name: None})} to ignore it,"
+        f" or in place of None one of {', '.join(vocabulary.CALLS)}; if it carries several of these, tell them"
+        " apart with Raft(translate=…)"
+    )
 
 
 def _check_no_receipt(plan: Plan, shape: Shape) -> None:
@@ -384,7 +328,7 @@ def _convert(value: Any, expected: type, path: str, ours: str) -> object:
     if expected is bool and value in (0, 1):
         return bool(value)
     if expected is list:
-        return [value] if isinstance(value, dict) else value
+        return [value] if value and isinstance(value, dict) else list(value)
     raise Unclear(
         f"{path} is read as {ours}, but its value is no {expected.__name__};"
         f" ignore it with {Remedy(fields={path: None})}, or convert it with Raft(translate=…)"

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from crosswind._raft_messages import AppendEntries, AppendEntriesReply
 from crosswind.clusters.wire.mapping import Mapped, as_number
 
-# A follower tells the index of its last entry, or that of the next one, and may count from another start.
-_OFFSETS = (0, 1, -1)
+# A follower tells the index of its last entry, or that of the next one. A field that is one less is usually its commit
+# index, or repeats the request's previous index.
+_OFFSETS = (0, 1)
 
 
 class MatchIndices:
@@ -41,12 +42,8 @@ class MatchIndices:
         )
 
     def _reported_index(self, request: AppendEntries, end: int, mapped: Mapped) -> int:
-        named = mapped.plan.paths.get("match_index", [])
-        numbers = {
-            path: number
-            for path in (*named, *mapped.plan.unread)
-            if (number := as_number(mapped.fields[path])) is not None
-        }
+        paths = mapped.plan.paths.get("match_index") or mapped.plan.unread
+        numbers = {path: number for path in paths if (number := as_number(mapped.fields[path])) is not None}
         if request.entries:
             self._reply_count += 1
             self._hits.update(

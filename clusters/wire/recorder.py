@@ -83,12 +83,13 @@ class RaftRecorder:
         transcript = self.transcript
         if transcript.refusal:
             raise ClusterError(f"Raft: {transcript.refusal}")
-        if transcript.message_count:
+        if transcript.has_seen_leader():
             return
         unreadable = transcript.unreadable
-        if unreadable and transcript.until_ns - unreadable.time_ns > _MAX_UNREADABLE_NS:
+        is_from_nodes = unreadable and (unreadable.sender or not transcript.message_count)
+        if unreadable and is_from_nodes and transcript.until_ns - unreadable.time_ns > _MAX_UNREADABLE_NS:
             raise ClusterError(f"Raft: {self.summary()}")
-        if expects_messages and self._why_unread():
+        if expects_messages and not transcript.message_count and self._why_unread():
             raise ClusterError(f"Raft: {self.summary()}")
 
     async def is_confirmed(self) -> bool:
@@ -104,6 +105,10 @@ class RaftRecorder:
             return
         if reason := self.transcript.obstacle() or self.transcript.misfit():
             raise ClusterError(f"Raft: {reason}")
+        if self.transcript.message_count and not self.transcript.has_seen_leader():
+            raise ClusterError(
+                f"Raft: operations succeed, but no call is read as AppendEntries; {self.summary()}"
+            )
         if not self.transcript.message_count:
             hint = "" if self._why_unread() else "; the nodes must use TCP, and dial each other's `address`"
             raise ClusterError(f"Raft: operations succeed, but {self.summary()}{hint}")

@@ -6,6 +6,9 @@ import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+# This stands where only the user knows what to write. It is no valid name, so the line cannot be used as it is.
+PLACEHOLDER = "YOUR_EXPRESSION"
+
 
 @dataclass(frozen=True)
 class Remedy:

@@ -118,6 +118,9 @@ class Transcript:
         has_restarted = self._boots.at(claim.node, claim.seen_ns) < self._boots.latest(claim.node)
         return None if has_restarted else claim.node
 
+    def has_seen_leader(self) -> bool:
+        return bool(self._samples.reigns)
+
     def obstacle(self) -> str | None:
         """Return why some of the nodes' traffic cannot be read. No checker of Raft can pass after that."""
         return self.refusal or (

@@ -16,6 +16,11 @@ def plain(name: str) -> str:
     return re.sub(r"[^a-z0-9]", "", name.lower()).replace("idx", "index").replace("previous", "prev")
 
 
+def words(name: str) -> list[str]:
+    """Return the words of a name in any style, in lower case."""
+    return [word.lower() for word in re.findall("[A-Z]?[a-z]+|[A-Z]+(?![a-z])", name)]
+
+
 class Field(NamedTuple):
     """A field of the paper. `aliases` is a pattern for its plain names."""
 
@@ -28,6 +33,7 @@ TERM = Field(int, "(current|cur|curr|leader|candidate|reply|voter|follower)?term
 _REPLY_TERM = TERM._replace(is_required=False)
 _SUCCESS = Field(bool, "(is)?(success|successful|succeeded|succ|ok|accept|accepted)")
 _PRE_VOTE = Field(bool, "(is)?prevote", False)
+_COMMIT = Field(int, "(leader)?commit(ted)?(index)?")
 _REPLIER = Field(object, "(voter|follower|sender|from|src)(id|name|addr|address)?", False)
 _REQUEST = {
     "term": TERM,
@@ -56,7 +62,7 @@ FIELDS: dict[str, dict[str, Field]] = {
     | {
         "prev_log_index": Field(int, "prev?(log)?(index|entry)"),
         "prev_log_term": Field(int, "prev?(log)?term"),
-        "leader_commit": Field(int, "(leader)?commit(ted)?(index)?"),
+        "leader_commit": _COMMIT,
         "entries": Field(list, "(log)?(entries|entrys|entry)|logs?"),
     },
     "AppendEntriesReply": {
@@ -65,8 +71,8 @@ FIELDS: dict[str, dict[str, Field]] = {
         "success": _SUCCESS,
         "match_index": Field(int, "match(ed)?index", False),
     },
-    # A call of its own that only says who leads.
-    "Heartbeat": _REQUEST,
+    # A call of its own that says who leads, and names no entry.
+    "Heartbeat": _REQUEST | {"leader_commit": _COMMIT._replace(is_required=False)},
     "InstallSnapshot": _REQUEST
     | {
         "last_included_index": Field(int, "last(included?|log|snapshot)?index|snapshotindex"),
@@ -95,6 +101,8 @@ OUTCOMES = {
 NAMING_FIELD = re.compile("(msg|message|rpc|vote)?(type|kind|method)|rpc")
 # A nested field whose parent is part of its name, as in {"prevLog": {"index": 7, "term": 2}}.
 POSITION = re.compile("(prev(log)?|last(log|entry|included))(index|term)")
+# Words in the name of a reply that is a call of its own.
+REPLY_WORD = re.compile(r".*(reply|resp|result).*|res|n?ack|reject(ed)?|denied|granted")
 # Calls that may have a term, but neither elect nor replicate.
 OTHER_CALL = re.compile("timeoutnow|transfer|readindex|status|forward|propose")
 # Calls, and types of entries, that change the members.
@@ -105,6 +113,7 @@ HINTS = {
     "term": re.compile("term|epoch|view|ballot|generation"),
     "index": re.compile("index|len|offset|pos|slot|tip"),
     "commit": re.compile("commit|decided|stable|watermark"),
+    "granted": re.compile("grant|vote|succe"),
     "vote": re.compile("pre|type|kind|phase|stage|dry|mode"),
     "success": re.compile(
         "result|status|outcome|code|answer|decision|reject|refus|den[iy]|fail|err|succe|grant|accept|agree|^(ok|vote|n?ack)$"

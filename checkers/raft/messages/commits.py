@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
+from heapq import heappop, heappush
 
 from crosswind._raft_messages import AppendEntries, AppendEntriesReply, Message, RequestVote
 from crosswind.checkers.raft.guarantees import majority_of
@@ -98,22 +99,61 @@ def _early_commit(recording: Recording, reign: Reign, index: int, commit: Messag
     return violation("commit-without-majority", text, *proof, commit)
 
 
+def ambiguous_report(recording: Recording) -> int | None:
+    """Return an index that counted only because a follower reported it, although leaders sent two entries for it."""
+    entry_counts = Counter(index for index, _ in recording.reigns.sent)
+    match_indices: dict[tuple[int, str], int] = defaultdict(int)
+    for reign, index, (reply, request) in _acknowledgements(recording):
+        if index <= match_indices[reign.term, reply.sender]:
+            continue
+        match_indices[reign.term, reply.sender] = index
+        is_beyond = request and isinstance(request.body, AppendEntries) and index > last_index(request.body)
+        if is_beyond and entry_counts[index] > 1:
+            return index
+    return None
+
+
+class _Deliveries:
+    """The highest index that can have reached each follower. A link is (leader, term, follower)."""
+
+    def __init__(self, recording: Recording) -> None:
+        # Proxies tell when they have passed a message on. A sniffer does not.
+        self._knows_passing = any(message.passed_ns for message, _ in recording.messages)
+        self._under_way: dict[tuple[str, int, str], list[tuple[int, int]]] = defaultdict(list)
+        self._max_indices: dict[tuple[str, int, str], int] = defaultdict(int)
+
+    def add(self, link: tuple[str, int, str], request: Message, index: int) -> None:
+        arrival_ns = request.passed_ns if self._knows_passing else request.seen_ns
+        if arrival_ns is not None:
+            heappush(self._under_way[link], (arrival_ns, index))
+
+    def max_index(self, link: tuple[str, int, str], now_ns: int) -> int:
+        """Return the index at a time that is no earlier than that of the last call."""
+        under_way = self._under_way[link]
+        while under_way and under_way[0][0] <= now_ns:
+            _, index = heappop(under_way)
+            self._max_indices[link] = max(index, self._max_indices[link])
+        return self._max_indices[link]
+
+
 def _acknowledgements(recording: Recording) -> Iterator[tuple[Reign, int, Paired]]:
     """Yield each success with its leader's reign, and with the highest index that it can stand for.
 
     A follower may take only a part of a request. It may then confirm the rest in its reply to any other request. It may
-    also report entries of a request whose own reply was lost, but none that this leader has not sent to it.
+    also report entries of a request whose own reply was lost, but only those that can have reached it.
     """
     believes_match_index = _has_exact_match_index(recording)
     # {(leader, term, follower): the end of the longest request of which only a part was taken}
     offered_indices: dict[tuple[str, int, str], int] = {}
     # {(leader, term, follower): the highest index that was sent}
     sent_indices: dict[tuple[str, int, str], int] = defaultdict(int)
+    deliveries = _Deliveries(recording)
     for message, request in recording.messages:
         body = message.body
         if isinstance(body, AppendEntries):
             link = (message.sender, body.term, message.receiver)
             sent_indices[link] = max(sent_indices[link], last_index(body))
+            deliveries.add(link, message, last_index(body))
         elif isinstance(body, AppendEntriesReply) and body.success:
             reign = recording.reigns.get(message.receiver, body.counted_term or term_of(message, request))
             if reign is None:
@@ -129,7 +169,7 @@ def _acknowledgements(recording: Recording) -> Iterator[tuple[Reign, int, Paired
                 else:
                     index = max(end, body.match_index or 0, offered_indices.get(link, end))
                 if body.reported_index is not None:
-                    index = max(index, min(body.reported_index, sent_indices[link]))
+                    index = max(index, min(body.reported_index, deliveries.max_index(link, message.seen_ns)))
             yield reign, index, (message, request)
 
 

@@ -115,7 +115,8 @@ def leader_has_committed_entries(recording: Recording, conditions: Conditions) -
                     f" {required.term}"
                 )
                 yield violation("leader-incomplete", text, required.message, candidacy, reign.first)
-                continue
+                if not recording.setup.unseen_fields:  # Otherwise only the proof below may count.
+                    continue
 
         for index, sighting in reign.log.items():
             commit = committed.get(index)

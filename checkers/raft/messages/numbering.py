@@ -81,7 +81,8 @@ def _has_two_zeros(messages: Iterable[Message]) -> bool:
             start = request.entries
             start_term = request.term
         elif request.entries:
-            if request.term != start_term or not 0 <= index < len(start):
+            follows_first = bool(start) and (index, request.prev_log_term) == (0, start[0].term)
+            if not (follows_first or (request.term == start_term and 0 <= index < len(start))):
                 return False
             first = request.entries[0]
             return first != start[index] and (index == len(start) - 1 or first == start[index + 1])

@@ -35,6 +35,7 @@ def as_events(*proof: Message | None) -> tuple[dict[str, Any], ...]:
             "time_ns": message.seen_ns,
             "node": message.sender,
             "to": message.receiver,
+            "call": type(message.body).__name__,
             "text": _describe(message.body),
         }
         for message in sorted(messages.values(), key=lambda message: message.seen_ns)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
-from itertools import islice
 from typing import Any, NamedTuple
 
 from crosswind.checkers.formats.bulk import collector_paused
@@ -97,13 +96,17 @@ def by_messages(name: str, history: History) -> Verdict:
     undecided += limits.of_format(name, recording)
     anomalies = []
     for rule in checker.rules:
-        # A broken node may break a rule with every message, and only the first violations tell anything.
-        for anomaly in islice(rule(recording, conditions), ANOMALIES_NAMED):
+        proven = []
+        for anomaly in rule(recording, conditions):
             limit = limits.unseen_field_of(anomaly, recording)
             if limit is None:
-                anomalies.append(anomaly)
+                proven.append(anomaly)
             elif limit not in undecided:
                 undecided.append(limit)
+            # A broken node may break a rule with every message, and only the first violations tell anything.
+            if len(proven) == ANOMALIES_NAMED:
+                break
+        anomalies += proven
     if conditions.erasures and name in _ERASED_PROMISES:
         faults = listed(sorted({fault.nemesis for fault in conditions.erasures}))
         summary += f"; {_ERASED_PROMISES[name]} across {faults}, which may erase a node's files"

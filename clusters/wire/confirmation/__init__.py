@@ -6,7 +6,7 @@ those too: a required field has never occurred, or another reading of the same b
     samples.py    keeps the first messages, with the fields that the mapping has not read
     kinds.py      finds calls that are read as another of the paper's, or as none
     pre_votes.py  finds pre-votes that are read as votes
-    outcomes.py   finds replies whose yes or no is misread
+    outcomes.py   finds replies whose yes or no is misread, with contradictions.py
     positions.py  finds indices, terms and entries that are misread
     misfits.py    asks all of these, and writes the message
 """

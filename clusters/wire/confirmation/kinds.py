@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from crosswind.clusters.wire.confirmation.samples import Misfit, Sample, Samples, has_occurred, show
-from crosswind.clusters.wire.remedy import Remedy
+from crosswind.clusters.wire.remedy import PLACEHOLDER, Remedy
 
 # {a request: the fields that no reply to it needs}
 _REQUEST_FIELDS = {
@@ -26,6 +26,11 @@ def unread_election(samples: Samples) -> Iterator[Misfit]:
         yield Misfit(
             f"{leader} led, but no call is read as RequestVote; it may be {call!r:.60} (if not, map that to None)",
             Remedy(calls={call: "RequestVote"}),
+        )
+    elif len({leader for leader, _ in samples.reigns}) > 1:
+        yield Misfit(
+            "several nodes led, but no call is read as RequestVote; it may be among those read as AppendEntries",
+            Remedy(computed={PLACEHOLDER: {"call": '"RequestVote"'}}),
         )
 
 

@@ -36,7 +36,7 @@ def describe_misfits(samples: Samples, raft: Raft) -> str | None:
 
 def shows_replication(samples: Samples) -> bool:
     """Return whether each field of AppendEntries has occurred. Until then, further writes may reveal a misfit."""
-    requests = samples.of_kind("AppendEntries")
+    requests = samples.of_kind(*positions.OF_LEADERS)
     return samples.has_entries and all(has_occurred(field, requests) for field in positions.APPEND_FIELDS)
 
 

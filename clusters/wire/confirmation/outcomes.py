@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from crosswind._raft_messages import AppendEntries, AppendEntriesReply, RequestVoteReply
+from crosswind.clusters.wire.confirmation.contradictions import count_contradictions
 from crosswind.clusters.wire.confirmation.samples import (
     Misfit,
     Sample,
@@ -19,7 +20,8 @@ from crosswind.clusters.wire.confirmation.samples import (
     unread_paths,
 )
 from crosswind.clusters.wire.decoders.call import STATUS
-from crosswind.clusters.wire.remedy import Remedy, literal, lookup
+from crosswind.clusters.wire.mapping import naming_fields
+from crosswind.clusters.wire.remedy import PLACEHOLDER, Remedy, literal, lookup
 from crosswind.clusters.wire.vocabulary import HINTS, OUTCOMES, plain
 
 # An outcome is a flag or a small enum. A field with more values is an index or an id.
@@ -36,13 +38,6 @@ class _Reading(NamedTuple):
         return [reply for reply in replies if (reply.fields.get(self.path) or None) == self.value]
 
 
-class _Contradictions(NamedTuple):
-    """How often a reading contradicts what the nodes did. Unmarked pre-votes look like double votes, too."""
-
-    certain: int
-    double_votes: int = 0
-
-
 def misread_outcomes(samples: Samples) -> Iterator[Misfit]:
     """Check the replies to both kinds of request, once a node has led."""
     if not samples.reigns:
@@ -55,14 +50,37 @@ def misread_outcomes(samples: Samples) -> Iterator[Misfit]:
             if requests := samples.of_kind(request_kind):
                 yield _without_replies(requests, kind)
         elif not has_occurred(outcome, replies):
-            reading = _likeliest_reading(samples, kind)
-            remedy = _remedy(reading, replies) if reading else _remedy_by_shape(replies)
-            yield Misfit(f"no field of {show(replies)} is read as {outcome}", remedy)
+            yield _without_outcome(samples, kind)
+        elif path := _left_out_source(replies, outcome):
+            reason = f"{outcome} of {show(replies)} is read from another field whenever {path} is left out"
+            yield Misfit(reason, Remedy(fields={f"{kind}.{path}": outcome}))
         elif reading := _better_reading(samples, kind):
             reason = (
-                f"{outcome} of {show(replies)} does not fit what the leader did, but another reading does"
+                f"{outcome} of {show(replies)} fits the nodes' behaviour worse than another reading of {reading.path}"
+                f" (if yours is right, write fields={{{literal(outcome)}: {literal(outcome)}}} instead)"
             )
             yield Misfit(reason, _remedy(reading, replies))
+
+
+def _without_outcome(samples: Samples, kind: str) -> Misfit:
+    outcome = OUTCOMES[kind]
+    replies = samples.of_kind(kind)
+    reason = f"no field of {show(replies)} is read as {outcome}"
+    if reading := _likeliest_reading(samples, kind):
+        return Misfit(reason, _remedy(reading, replies))
+    return Misfit(
+        f"{reason} (if all these are refusals, write fields={{{literal(outcome)}: {literal(outcome)}}} instead)",
+        Remedy(computed={selects(replies): {outcome: _has_same_shape(replies) or PLACEHOLDER}}),
+    )
+
+
+def _left_out_source(replies: Sequence[Sample], outcome: str) -> str | None:
+    """Return the outcome's field if, in replies without it, one is read that is passed over in the others."""
+    sources = {path for reply in replies for path in reply.plan.paths[outcome]}
+    for reply in replies:
+        if outcome not in reply.plan.user_defined and sources.intersection(reply.plan.unread):
+            return next(iter(reply.plan.paths[outcome]), None)
+    return None
 
 
 def _without_replies(requests: Sequence[Sample], kind: str) -> Misfit:
@@ -83,22 +101,32 @@ def _better_reading(samples: Samples, kind: str) -> _Reading | None:
     outcome = OUTCOMES[kind]
     replies = samples.of_kind(kind)
     accepted = [reply for reply in replies if _says_yes(reply)]
-    if not any(_contradictions(samples, kind, accepted)):
+    sources = list({path: None for reply in replies for path in reply.plan.paths[outcome]})
+    is_constant = len(accepted) in (0, len(replies))
+    is_contradicted = any(count_contradictions(samples, kind, accepted))
+    # A vote for an older log is no contradiction here. So a flag that varies is also compared with one that does not.
+    may_be_receipt = (
+        kind == "RequestVoteReply" and is_constant and not any("grant" in plain(path) for path in sources)
+    )
+    if outcome in replies[0].plan.vouched or not (is_contradicted or may_be_receipt):
         return None
 
-    sources = list({path: None for reply in replies for path in reply.plan.paths[outcome]})
     # A flag that the system itself calls `success` cannot mean the opposite. A number or a user's choice can.
     is_plain = all(
         outcome not in reply.plan.user_defined and isinstance(reply.fields[path], bool)
         for reply in replies
         for path in reply.plan.paths[outcome]
     )
-    paths = [] if is_plain else sources
-    may_be_unused = not accepted or (len(accepted) == len(replies) and not is_plain)
-    if may_be_unused:
-        paths += [path for path in unread_paths(replies) if not _names_a_node(path, replies)]
-    for reading in _readings(paths, replies):
-        if not any(_contradictions(samples, kind, reading.accepted(replies))):
+    readings = [] if is_plain else list(_readings(sources, replies))
+    if is_constant or not is_plain:
+        # These fields may tell a pre-vote from a vote, which can look like the difference between no and yes.
+        markers = _repeated_flags(samples, kind).union(naming_fields(tuple(_all_paths(replies))))
+        paths = [path for path in unread_paths(replies) if path not in markers]
+        readings += [reading for reading in _readings(paths, replies) if _may_be_outcome(reading, replies)]
+    for reading in readings:
+        if len(reading.accepted(replies)) == len(accepted) and not is_contradicted:
+            continue
+        if not any(count_contradictions(samples, kind, reading.accepted(replies))):
             return reading
     return None
 
@@ -109,20 +137,25 @@ def _likeliest_reading(samples: Samples, kind: str) -> _Reading | None:
     appends = samples.of_kind("AppendEntriesReply")
     append_paths = _all_paths(appends)
 
-    def rank(reading: _Reading) -> tuple[int, bool, bool, int]:
-        certain, double_votes = _contradictions(samples, kind, reading.accepted(replies))
+    def rank(reading: _Reading) -> tuple[int, ...]:
+        certain, double_votes = count_contradictions(samples, kind, reading.accepted(replies))
         # Most systems say yes in one way. Appends show that way more clearly, since a leader gets few refusals.
         is_unusual = 2 * len(reading.accepted(appends)) < len(appends)
-        return certain, is_unusual, reading.path not in append_paths, double_votes
+        is_flag = _is_flag(reading.path, replies)
+        return certain, not is_flag, is_unusual, reading.path not in append_paths, double_votes
 
     # The user may have ignored the right field, so ignored fields count too.
     claimed = _claimed_paths(replies)
-    # A reply may repeat a flag of its request, such as that of a pre-vote.
-    requests = samples.of_kind(kind.removesuffix("Reply"))
-    repeated = {path for request in requests for path, value in request.fields.items() if value is True}
+    repeated = _repeated_flags(samples, kind)
     paths = [path for path in _all_paths(replies) if path not in claimed | repeated]
     readings = [reading for reading in _readings(paths, replies) if _may_be_outcome(reading, replies)]
     return min(readings, key=rank, default=None)
+
+
+def _repeated_flags(samples: Samples, kind: str) -> set[str]:
+    """Return the flags that a reply may only repeat from its request, such as that of a pre-vote."""
+    requests = samples.of_kind(kind.removesuffix("Reply"))
+    return {path for request in requests for path, value in request.fields.items() if value is True}
 
 
 def _readings(paths: Sequence[str], replies: Sequence[Sample]) -> Iterator[_Reading]:
@@ -139,7 +172,7 @@ def _may_be_outcome(reading: _Reading, replies: Sequence[Sample]) -> bool:
     """Return whether a field is worth proposing. Any constant, such as a version, fits while all replies say yes."""
     if _sounds_like_outcome(reading.path):
         return True
-    if any(isinstance(reply.fields.get(reading.path), bool) for reply in replies):
+    if _is_flag(reading.path, replies):
         return True
     is_in_name = any(reading.value in reply.plan.name.split() for reply in replies)
     return (reading.path == STATUS or is_in_name) and len(reading.accepted(replies)) < len(replies)
@@ -149,12 +182,8 @@ def _sounds_like_outcome(path: str) -> bool:
     return path != STATUS and bool(HINTS["success"].search(plain(path.rpartition(".")[2])))
 
 
-def _names_a_node(path: str, replies: Sequence[Sample]) -> bool:
-    """Return whether each sender has one value of its own in a field."""
-    uses = {(reply.sender, reply.fields.get(path)) for reply in replies}
-    senders = {sender for sender, _ in uses}
-    values = {value for _, value in uses}
-    return len(senders) > 1 and len(uses) == len(senders) == len(values)
+def _is_flag(path: str, replies: Sequence[Sample]) -> bool:
+    return any(isinstance(reply.fields.get(path), bool) for reply in replies)
 
 
 def _all_paths(replies: Sequence[Sample]) -> list[str]:
@@ -170,12 +199,40 @@ def _remedy(reading: _Reading, replies: Sequence[Sample]) -> Remedy:
     outcome = OUTCOMES[plan.kind]
     if reading.value is True and not has_occurred(outcome, replies):
         return Remedy(fields={f"{plan.kind}.{reading.path}": outcome})
-    return Remedy(computed={selects(replies): {outcome: equals(*reading)}})
+    expression = equals(*reading)
+    value = reading.accepted(replies)[0].fields.get(reading.path)
+    if value is not None and all(reading.path in reply.fields for reply in replies):
+        # The system writes its zeros. So a reply without the field is something else, such as an error.
+        expression = f"{lookup(reading.path)} {'is' if isinstance(value, bool) else '=='} {literal(value)}"
+    if words := _words_for_yes(reading.path, replies):
+        expression = f"{lookup(reading.path)} in [{', '.join(map(literal, words))}]"
+    return Remedy(computed={selects(replies): {outcome: expression}})
 
 
-def _remedy_by_shape(replies: Sequence[Sample]) -> Remedy:
-    """Return the reading that replies like these say yes, and that a refusal has a further field or another status."""
+def _words_for_yes(path: str, replies: Sequence[Sample]) -> list[object]:
+    """Return the usual answers to heartbeats and to entries, if an enum has one for each."""
+    # {whether the request had entries: its answers}
+    answers: dict[bool, Counter[object]] = {False: Counter(), True: Counter()}
+    for reply in replies:
+        if isinstance(reply.request, AppendEntries) and isinstance(reply.fields.get(path), str):
+            answers[bool(reply.request.entries)][reply.fields[path]] += 1
+    words = [word for counts in answers.values() for word, _ in counts.most_common(1)]
+    are_apart = len(words) == 2 and words[0] not in answers[True] and words[1] not in answers[False]
+    return words if are_apart else []
+
+
+def _has_same_shape(replies: Sequence[Sample]) -> str | None:
+    """Return a test that a reply has no further field and no error's status, if these have only a term and names."""
     paths = _all_paths(replies)
+    plan = replies[0].plan
+    neutral = {
+        STATUS,
+        *plan.paths.get("term", ()),
+        *plan.paths.get("sender", ()),
+        *naming_fields(tuple(paths)),
+    }
+    if any(path not in neutral and replies[0].fields.get(path) is not dict for path in paths):
+        return None
     # {a field that holds others, or "" for the message: the names in it}
     names: dict[str, list[str]] = defaultdict(list)
     for path in paths:
@@ -187,53 +244,10 @@ def _remedy_by_shape(replies: Sequence[Sample]) -> Remedy:
         conditions.append(f"set({owner}) <= {{{', '.join(children)}}}")
     if STATUS in paths:
         conditions.append(f"fields[{literal(STATUS)}] < 300")
-    return Remedy(computed={selects(replies): {OUTCOMES[replies[0].plan.kind]: " and ".join(conditions)}})
+    return " and ".join(conditions)
 
 
 def _says_yes(reply: Sample) -> bool:
     if isinstance(reply.body, RequestVoteReply):
         return reply.body.vote_granted
     return isinstance(reply.body, AppendEntriesReply) and reply.body.success
-
-
-def _contradictions(samples: Samples, kind: str, accepted: Sequence[Sample]) -> _Contradictions:
-    """Count what would be wrong if exactly these replies said yes."""
-    binding = [reply for reply in accepted if not reply.is_pre_vote]
-    for_earlier_term = sum(reply.body.term > reply.term for reply in binding)
-    if kind == "AppendEntriesReply":
-        return _Contradictions(for_earlier_term + _count_unsupported_commits(samples, binding))
-
-    candidacies = {
-        (request.sender, request.term)
-        for request in samples.of_kind("RequestVote")
-        if not request.is_pre_vote
-    }
-    supported = {(vote.receiver, vote.term) for vote in binding}
-    unsupported_winners = candidacies.intersection(samples.reigns) - supported
-    # {(voter, term, candidate)}. A candidate votes for itself.
-    choices = {(candidate, term, candidate) for candidate, term in candidacies}
-    choices.update((vote.sender, vote.term, vote.receiver) for vote in binding)
-    double_votes = len(choices) - len({(voter, term) for voter, term, _ in choices})
-    return _Contradictions(for_earlier_term + len(unsupported_winners), double_votes)
-
-
-def _count_unsupported_commits(samples: Samples, accepted: Sequence[Sample]) -> int:
-    """Count the times that a commit index grew, each of which needs a success of its own before it."""
-    accepted_ids = set(map(id, accepted))
-    # {term: the highest commit index}. A leader inherits its first.
-    commits: dict[int, int] = {}
-    spare_count = 0
-    unsupported_count = 0 if accepted else 1
-    for sample in samples.messages:
-        if id(sample) in accepted_ids:
-            spare_count += 1
-        elif isinstance(sample.body, AppendEntries):
-            commit = max(0, sample.body.leader_commit)
-            if commit <= commits.setdefault(sample.term, commit):
-                continue
-            commits[sample.term] = commit
-            if spare_count:
-                spare_count -= 1
-            else:
-                unsupported_count += 1
-    return unsupported_count

@@ -16,11 +16,12 @@ from crosswind.clusters.wire.confirmation.samples import (
     varies_on_a_link,
 )
 from crosswind.clusters.wire.mapping import as_number
-from crosswind.clusters.wire.remedy import Remedy
+from crosswind.clusters.wire.remedy import PLACEHOLDER, Remedy
 from crosswind.clusters.wire.vocabulary import closest
 
 # A term comes first, because its values tell it from an index more clearly than the other way round.
 APPEND_FIELDS = ("prev_log_term", "prev_log_index", "leader_commit")
+OF_LEADERS = ("AppendEntries", "Heartbeat")
 VOTE_FIELDS = ("last_log_term", "last_log_index")
 # Even in a log that begins at 0, no field of AppendEntries is zero any more when so many entries were sent in turn.
 _MIN_ENTRIES = 3
@@ -51,12 +52,10 @@ def unread_positions(samples: Samples) -> Iterator[Misfit]:
     appends = _appends(requests)
     batch_count = len({(body.prev_log_index, body.entries) for body in appends if body.entries})
     numbers = [path for path in _unread_numbers(requests) if len(set(_values(path, requests))) > 1]
-    missing = [field for field in APPEND_FIELDS if not has_occurred(field, requests)]
+    missing = [field for field in APPEND_FIELDS if not has_occurred(field, samples.of_kind(*OF_LEADERS))]
 
     # A schema may have the paper's field, although the system uses another.
-    starts = {(body.term, body.entries[0]) for body in appends if body.entries}
-    has_moved_on = len(starts) > len({term for term, _ in starts})
-    is_stuck = has_moved_on and len({body.prev_log_index for body in appends}) == 1
+    is_stuck = _has_moved_on(appends) and len({body.prev_log_index for body in appends}) == 1
     if is_stuck and numbers and "prev_log_index" not in missing:
         missing.append("prev_log_index")
 
@@ -118,6 +117,7 @@ def _propose(missing: Sequence[str], numbers: Sequence[str], requests: Sequence[
         return
     remaining = list(numbers)
     remedies = []
+    hint = ""
     for field in missing:
         candidates = [
             path for path in remaining if not field.endswith("term") or _may_be_term(path, requests)
@@ -126,9 +126,20 @@ def _propose(missing: Sequence[str], numbers: Sequence[str], requests: Sequence[
             path = closest(field, candidates)
             remaining.remove(path)
             remedies.append(Remedy(fields={f"{requests[0].plan.kind}.{path}": field}))
+        elif field == "prev_log_index" and _has_moved_on(_appends(requests)):
+            remedies.append(Remedy(computed={selects(requests): {field: PLACEHOLDER}}))
         else:
-            remedies.append(Remedy(computed={selects(requests): {field: "YOUR_EXPRESSION"}}))
-    yield Misfit(f"no field of {show(requests)} is read as {' or '.join(missing)}", Remedy.join(remedies))
+            remedies.append(Remedy(fields={field: field}))
+            hint = " (a name that maps to itself is read as zero; if the value is elsewhere, use `translate`)"
+    yield Misfit(
+        f"no field of {show(requests)} is read as {' or '.join(missing)}{hint}", Remedy.join(remedies)
+    )
+
+
+def _has_moved_on(appends: Sequence[AppendEntries]) -> bool:
+    """Return whether two requests of a leader begin with different entries, so that it does not send its whole log."""
+    starts = {(body.term, body.entries[0]) for body in appends if body.entries}
+    return len(starts) > len({term for term, _ in starts})
 
 
 def _is_complete(requests: Sequence[Sample]) -> bool:

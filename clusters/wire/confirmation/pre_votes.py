@@ -77,20 +77,23 @@ def _is_granted(sample: Sample) -> bool:
 def _repeated_requests(samples: Samples) -> Iterator[tuple[Sample, Sample]]:
     """Yield a request and the next on its link, if the candidate was granted a vote between them and did not lead.
 
-    A pre-vote has the term of the election that follows it, or the term before that.
+    A pre-vote has the term of the election that follows it, or the term before that. The latter also looks like an
+    election that is tried again, so it counts only before any node has led.
     """
     latest: dict[tuple[str, str], Sample] = {}
     granted: dict[tuple[str, str], Sample] = {}
+    term_steps = {0, 1}
     for sample in samples.messages:
         if isinstance(sample.body, RequestVote):
             link = (sample.sender, sample.receiver)
             earlier = granted.pop(link, None)
             latest[link] = sample
-            if earlier and sample.term - earlier.term in (0, 1):
+            if earlier and sample.term - earlier.term in term_steps:
                 yield earlier, sample
         elif _is_granted(sample) and (link := (sample.receiver, sample.sender)) in latest:
             granted[link] = latest[link]
         elif isinstance(sample.body, AppendEntries):
+            term_steps = {0}
             for link in [link for link in latest if link[0] == sample.sender]:
                 del latest[link]
                 granted.pop(link, None)

@@ -71,20 +71,22 @@ class Samples:
         self.messages: list[Sample] = []
         self.early_calls: dict[str, str] = {}
         self._counts: Counter[str] = Counter()
-        self._plans: set[Plan] = set()
+        self._shapes: set[tuple[Plan, bool]] = set()
         self._links: set[tuple[str, str, type]] = set()
         # {(leader, term): None}, as far as their elections are among the samples
         self.reigns: dict[tuple[str, int], None] = {}
         self.has_entries = False
 
-    def of_kind(self, kind: str) -> list[Sample]:
-        return [sample for sample in self.messages if sample.plan.kind == kind]
+    def of_kind(self, *kinds: str) -> list[Sample]:
+        return [sample for sample in self.messages if sample.plan.kind in kinds]
 
     def add(self, sender: str, receiver: str, is_reply: bool, call: Call, read: Read) -> None:
         body = read.body
         plan = read.mapped.plan
         self._links.add((sender, receiver, type(body)))
-        is_new = plan not in self._plans and len(self._plans) < _MAX_SHAPES
+        # A reply from a later term must be a refusal, so it shows what one looks like.
+        shape = (plan, read.request is not None and body.term > read.request.term)
+        is_new = shape not in self._shapes and len(self._shapes) < _MAX_SHAPES
         if isinstance(body, AppendEntries):
             self.has_entries = self.has_entries or bool(body.entries)
             if (sender, body.term) not in self.reigns and self._counts["elections"] < _MAX_SAMPLES:
@@ -99,7 +101,7 @@ class Samples:
         if self._counts[group] > _MAX_SAMPLES and not is_new:
             return
 
-        self._plans.add(plan)
+        self._shapes.add(shape)
         fields = {path: _shortened(value) for path, value in read.mapped.fields.items()}
         if STATUS in call.metadata:
             fields[STATUS] = call.metadata[STATUS]
@@ -121,7 +123,7 @@ def _shortened(value: object) -> object:
 
 
 def has_occurred(field: str, samples: Sequence[Sample]) -> bool:
-    return any(sample.plan.paths.get(field) for sample in samples)
+    return any(sample.plan.paths.get(field) or field in sample.plan.vouched for sample in samples)
 
 
 def unread_paths(samples: Sequence[Sample]) -> list[str]:
@@ -170,4 +172,7 @@ def is_named(calls: Sequence[str]) -> str:
     ending = "/" + names[0].rpartition("/")[2]
     if all(name.endswith(ending) for name in names):
         return f"call.endswith({literal(ending)})"
+    folder = names[0].rpartition("/")[0] + "/"
+    if folder != "/" and all(name.startswith(folder) and name.endswith("Reply") for name in names):
+        return f'call.startswith({literal(folder)}) and call.endswith("Reply")'
     return f"call in [{', '.join(map(literal, names))}]"

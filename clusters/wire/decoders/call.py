@@ -30,7 +30,7 @@ class Call:
     has_schema: whether `fields` also has the fields that the sender left out
     is_error:   whether the reply reports that the call failed
     problem:    why this one message has no fields, although the connection can be read further
-    metadata:   what HTTP tells besides the fields. Only the user's `translate` reads it
+    metadata:   what HTTP tells besides the fields
 
     The rest is set by the translation:
     is_translated: whether it has changed the fields

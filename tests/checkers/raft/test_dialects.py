@@ -14,6 +14,7 @@ from msgspec import structs
 
 from crosswind import ClusterError, Raft
 from crosswind import _raft_messages as wire
+from crosswind.clusters.wire.remedy import PLACEHOLDER
 from tests.checkers.raft.test_simulated_messages import MUTANTS, SEEDS
 from tests.checkers.raft.transcripts import verdicts_on
 from tests.checkers.raft.wiretap import first_alarm, simulate
@@ -86,7 +87,7 @@ def judge(traffic, transport):
                 return verdicts, refusals
         refusals.append(refusal)
         assert "Raft(…, " in refusal, refusals
-        raft = follow(raft, refusal)
+        raft = follow(raft, refusal.replace(PLACEHOLDER, transport.dialect.says_yes()))
     raise AssertionError(f"the remedies do not help: {refusals}")
 
 

@@ -145,7 +145,9 @@ def test_a_pass_says_if_the_entries_own_indices_were_not_believed():
     assert "misplaced-entry" in Story(text).verdicts()["log-matching"].evidence["undecided"]
 
 
-@pytest.mark.parametrize(("match", "undecided"), [(" match=1", None), ("", ["vote-for-less"])])
+@pytest.mark.parametrize(
+    ("match", "undecided"), [(" match=1", None), ("", ["commit-without-majority", "vote-for-less"])]
+)
 def test_a_pass_says_what_replies_without_requests_leave_undecided(match, undecided):
     text = f"""
         a → b  AppendEntries term=1 prev=0@0 [1@1] commit=0
@@ -158,17 +160,13 @@ def test_a_pass_says_what_replies_without_requests_leave_undecided(match, undeci
     assert "undecided" not in Story().verdicts()["monotone"].summary
 
 
-def test_a_field_that_never_occurred_proves_nothing_until_the_user_supplies_its_zero():
+def test_a_field_that_never_occurred_proves_nothing_until_the_user_vouches_for_it():
     text = "b → c  RequestVote term=2 last=0@0"
     transport = Http(Dialect(omits_zeros=True))
     verdict = Story(text, transport).verdicts()["monotone"]
     assert verdict.valid == "unknown"
-    assert "supply the zero with Raft(translate=…)" in verdict.summary
-
-    def translate(call, fields):
-        return {"last_log_index": 0, "last_log_term": 0, **fields} if call == "/Vote" else fields
-
-    (anomaly,) = Story(text, transport, translate=translate).verdicts()["monotone"].anomalies
+    fields = follow(Raft(), verdict.summary).fields
+    (anomaly,) = Story(text, transport, fields=fields).verdicts()["monotone"].anomalies
     assert anomaly.kind == "log-lost"
 
 
@@ -186,3 +184,44 @@ def test_a_boot_that_an_earlier_release_stored_wrongly_blames_nobody():
     lines[request] = structs.replace(lines[request], receiver_boot=1)
     lines[vote] = structs.replace(lines[vote], sender_boot=1)
     assert by_messages("monotone", History([], raft=Recording(lambda: lines))).valid == "yes"
+
+
+def test_a_field_that_never_occurred_excuses_only_the_proofs_that_have_it():
+    text = """
+        a → b  AppendEntries term=1 prev=1@1 [2@1] commit=1
+        b → a  append refused, term=1
+    """
+    (anomaly,) = Story(text, Http(Dialect(omits_zeros=True))).verdicts()["monotone"].anomalies
+    assert anomaly.kind == "log-lost"
+
+
+STALE_TAIL = f"""
+    {ONLY_ELECTION}
+    a → b  AppendEntries term=1 prev=0@0 [1@1] commit=0
+    b → a  append accepted, term=1 match=1
+    a → c  AppendEntries term=1 prev=1@1 [2@1] commit=1
+    b → c  RequestVote term=2 last=1@1
+    c → b  vote granted, term=2
+    b → a  AppendEntries term=2 prev=1@1 [2@2] commit=1
+    b → a  AppendEntries term=2 prev=1@1 [] commit=1
+    a → b  append accepted, term=2 match=2
+    b → a  AppendEntries term=2 prev=2@2 [] commit=2
+"""
+
+
+def test_a_pass_says_if_a_follower_may_have_reported_an_entry_of_another_term():
+    assert Story(STALE_TAIL).verdicts()["leader-completeness"].evidence["undecided"] == [
+        "commit-without-majority"
+    ]
+
+
+@pytest.mark.parametrize(("is_held", "validity"), [(False, "yes"), (True, "no")])
+def test_a_follower_cannot_report_an_entry_that_a_proxy_has_held(is_held, validity):
+    lines = Story(STALE_TAIL).record().lines(object)
+    messages = [line for line in lines if isinstance(line, Message)]
+    held = messages[-4] if is_held else None
+    lines = [
+        structs.replace(line, passed_ns=line.seen_ns) if line in messages and line is not held else line
+        for line in lines
+    ]
+    assert by_messages("leader-completeness", History([], raft=Recording(lambda: lines))).valid == validity

@@ -92,6 +92,11 @@ class Dialect:
         """Return an entry's operation, as the function in a user's class does."""
         return json.loads(entry.get(self.name("command")) or "{}").get("operation")
 
+    def says_yes(self):
+        """Return what the user writes if no reply has shown the outcome's field, because a yes leaves it out."""
+        owner = f"fields[{self.name('payload')!r}]" if self.nesting == "envelope" else "fields"
+        return f"not {owner}.get({self.name(self.outcome[0] or 'none')!r})"
+
     def call(self, body):
         has_own_call = (
             self.pre_vote is None

@@ -4,6 +4,8 @@ Each case is a correct store and its twin, in which a node votes twice. test_dia
 """
 
 import json
+from itertools import count
+from urllib.parse import urlencode
 
 import pytest
 
@@ -134,7 +136,7 @@ def acks_by_name(path, request, reply):
     if path == "/vote":
         return post(path, request, reply)
     return post(path, request, {}), post(
-        "/append-ack", {"term": reply["term"], "code": int(reply["success"])}, {}
+        "/appended", {"term": reply["term"], "code": int(reply["success"])}, {}
     )
 
 
@@ -146,6 +148,24 @@ def in_batches(path, request, reply):
     return post(path, [request] * 2, [reply] * 2)
 
 
+def in_one_struct(path, request, reply):
+    zeros = {"lastLogTerm": 0, "prevLogIndex": 0, "entries": None, "success": False, "granted": False}
+    outcome = "granted" if path == "/vote" else "success"
+    reply = {"type": f"{path}_res", "term": reply["term"], outcome: reply["success"]}
+    return post("/raft", zeros | request | {"type": path}, {}), post("/raft", zeros | reply, {})
+
+
+def with_snapshot(path, request, reply):
+    snapshot = post("/snapshot", {"term": 1, "upTo": 1, "lastIncludedTerm": 1}, {})
+    return post(path, request, reply) + (snapshot if path == "/append" else [])
+
+
+def fetching_snapshots(path, request, reply):
+    snapshot = post("/snapshot", {}, {"term": 1, "lastIncludedIndex": 1, "lastIncludedTerm": 1})
+    return post(path, request, reply), snapshot if path == "/append" else []
+
+
+PATH_ENDS = count()
 REJECT = replying({"reject": False}, {"reject": True})
 ENUM = replying({"status": "SUCCESS"}, {"status": "STALE"})
 SWAPPED = renaming(prevLogIndex="x", prevLogTerm="y")
@@ -169,6 +189,13 @@ WITH_A_LINE = {
     "enum": (Raft(), ENUM, [0]),
     "enum-named-as-success": (Raft(fields={"status": "success"}), ENUM, [0]),
     "unused-success": (Raft(), replying({"ok": False, "code": 1}, {"ok": False, "code": 2}), [0]),
+    "flag-beside-a-constant": (
+        Raft(),
+        replying({"status": "ok", "done": True}, {"status": "ok", "done": False}),
+        [0],
+    ),
+    "flag-beside-a-receipt": (Raft(), replying({"ok": True, "success": True}, {"ok": True}), [0, 0]),
+    "node-in-the-path": (Raft(), lambda path, *call: REJECT(f"{path}/{next(PATH_ENDS)}", *call), [0]),
     "status": (Raft(), replying({}, {}, 409), [0]),
     "status-alone": (Raft(), by_status_alone, [0]),
     "no-term": (Raft(), lambda path, request, reply: post(path, request, {"ok": reply["success"]}), [0, 0]),
@@ -181,6 +208,16 @@ WITH_A_LINE = {
     "claim": (Raft(), renaming(lastLogIndex="tip"), [0]),
     "positions": (Raft(), SWAPPED, [0]),
     "positions-swapped": (Raft(fields={"x": "prev_log_term", "y": "prev_log_index"}), SWAPPED, [0]),
+    "claim-named-like-a-position": (
+        Raft(),
+        renaming(lastLogIndex="prevLogIndex", lastLogTerm="prevLogTerm"),
+        [0],
+    ),
+    "no-previous-term": (Raft(fields={"prevLogTerm": None}), post, [0]),
+    "one-struct": (Raft(), in_one_struct, [0]),
+    "region": (Raft(), lambda path, request, reply: post(path, request | {"region": path}, reply), [0]),
+    "fetched-snapshot": (Raft(), fetching_snapshots, [0]),
+    "snapshot-with-other-names": (Raft(), with_snapshot, [0]),
     "entries": (Raft(), renaming(entries="suffix"), [0]),
     "pre-vote-by-flag": (Raft(), pre_voting({"dry": True}, {}), [0]),
     "pre-vote-by-number": (Raft(), pre_voting({"type": 1}, {"type": 2}), [0]),
@@ -189,7 +226,7 @@ WITH_A_LINE = {
     "vote-with-another-name": (Raft(), renaming(vote="propose"), [0]),
     "forwarded-writes": (Raft(), forwarding, [0]),
     "other-call": (Raft(), beside(post("/hello", {"term": 1}, {})), [0]),
-    "other-reply": (Raft(), beside(post("/debug", {}, {"prevLogIndex": 1})), [0]),
+    "other-reply": (Raft(), beside(post("/debug", {}, {"prevLogIndex": 1})), [1]),
     "other-meaning": (Raft(), adding(preVote=5), [0]),
 }
 
@@ -201,6 +238,75 @@ def test_the_printed_line_gives_the_right_verdict(case):
         assert first_alarm(verdicts_on(run(raft, speak, is_rehearsal=False)).values()) is None
         raft = follow(raft, refusal_of(raft, speak), choice)
     check_verdicts(raft, speak)
+
+
+def in_a_query(path, request, reply):
+    return post(f"{path}?{urlencode(request)}", {}, reply) if path == "/vote" else post(path, request, reply)
+
+
+def wrapped(path, request, reply):
+    return post(path, request, {"ok": True, "result": reply})
+
+
+def with_empty_heartbeats(path, request, reply):
+    heartbeat = post(path, request | {"entries": {}}, reply) if path == "/append" else []
+    return heartbeat + post(path, request, reply)
+
+
+def pre_voting_in_term_zero(path, request, reply):
+    return post("/prevote", {"lastLogIndex": 0, "lastLogTerm": 0}, {"granted": True}) + post(
+        path, request, reply
+    )
+
+
+def with_timestamps(path, request, reply):
+    return post(path, request | {"time": request["term"]}, reply | {"votedFor": request.get("candidateId")})
+
+
+@pytest.mark.parametrize(
+    "speak", [post, in_a_query, wrapped, with_empty_heartbeats, pre_voting_in_term_zero, with_timestamps]
+)
+def test_some_habits_need_no_line(speak):
+    check_verdicts(Raft(), speak)
+
+
+@pytest.mark.parametrize(
+    "no",
+    [{"ok": True, "result": {"term": 2}}, {"ok": True, "term": 2, "given": False}],
+    ids=["left-out", "unknown"],
+)
+def test_a_receipt_that_only_the_first_refusal_gives_away_blames_nobody(no):
+    def speak(path, request, reply):
+        yes = (
+            {"ok": True, "result": reply}
+            if "result" in no
+            else {"ok": True, "term": reply["term"], "given": True}
+        )
+        return post(path, request, reply if path == "/append" else yes if reply["success"] else no)
+
+    verdict = verdicts_on(run(Raft(), speak, is_rehearsal=False))["one-vote"]
+    assert verdict.valid == "unknown"
+    check_verdicts(follow(Raft(), verdict.summary), speak)
+
+
+def test_an_enum_may_have_one_yes_for_heartbeats_and_one_for_entries():
+    def speak(path, request, reply):
+        if path == "/vote":
+            return post(path, request, reply)
+        heartbeat = replying({"status": "ALIVE"}, {"status": "STALE"})(path, request | {"entries": []}, reply)
+        return heartbeat + ENUM(path, request, reply)
+
+    check_verdicts(follow(Raft(), refusal_of(Raft(), speak)), speak)
+
+
+@pytest.mark.parametrize("no", [{}, {"granted": 0}])
+def test_a_user_can_insist_that_a_leader_had_no_vote(no):
+    def speak(path, request, reply):
+        return post(path, request, {"term": 1, **no} if path == "/vote" else reply)
+
+    assert 'write fields={"vote_granted": "vote_granted"} instead' in refusal_of(Raft(), speak)
+    wire = run(Raft(fields={"vote_granted": "vote_granted"}), speak, is_rehearsal=True)
+    assert first_alarm(verdicts_on(wire).values()).kind == "no-majority"
 
 
 def entries_as_pairs(path, request, reply):
@@ -259,6 +365,10 @@ def in_lines(path, request, reply):
     return [line(False, request), line(True, reply)]
 
 
+def in_one_way_lines(path, request, reply):
+    return [line(False, request)], [line(False, reply | {"type": "vote" if path == "/vote" else "done"})]
+
+
 def reject_in_all_calls(call, fields):
     return fields | {"success": not fields["reject"]}
 
@@ -286,7 +396,7 @@ WITH_ADVICE = {
     "polling": (
         Raft(calls={"/raft": None}),
         by_polling,
-        "say which with Raft(translate=…)",
+        "seems to hold AppendEntries",
         Raft(translate=name_kinds),
     ),
     "bundles": (
@@ -294,6 +404,28 @@ WITH_ADVICE = {
         in_bundles,
         "unpack it with Raft(translate=…)",
         Raft(translate=lambda call, fields: fields["bundle"]["messages"], in_order=True),
+    ),
+    "outcome": (
+        Raft(),
+        replying({"hint": 7}, {"hint": -1}),
+        '"success": YOUR_EXPRESSION',
+        Raft(
+            translate=lambda call, fields: (
+                fields | {"success": fields["hint"] > 0} if "hint" in fields else fields
+            )
+        ),
+    ),
+    "reply-as-a-call": (
+        Raft(decode=json_line, calls={"done": None}),
+        in_one_way_lines,
+        '{"YOUR_CALL": "AppendEntriesReply"}',
+        Raft(decode=json_line, calls={"done": "AppendEntriesReply"}),
+    ),
+    "unknown-call": (
+        Raft(fields={"term": None, "lastLogTerm": None}, calls={"/append": None}),
+        post,
+        'calls={"/vote": "RequestVote"}',
+        Raft(calls={"/vote": "RequestVote"}),
     ),
     "format": (Raft(), in_lines, "read it with Raft(decode=…)", Raft(decode=json_line)),
     "framing": (
@@ -353,7 +485,7 @@ def test_an_unknown_format_is_refused_after_seconds_however_slow_the_elections_a
 @pytest.mark.parametrize(("path", "kind"), [("/vote", "no-majority"), ("/append", "commit-without-majority")])
 def test_a_leader_that_takes_no_for_yes_is_blamed_without_any_fault(path, kind):
     def speak(called, request, reply):
-        return post(called, request, reply | {"success": called != path})
+        return post(called, request, reply | {"success": called != path, "conflictIndex": 0})
 
     wire = run(Raft(), speak, is_rehearsal=True)
     wire.recorder.check_confirmed()

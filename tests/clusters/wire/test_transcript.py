@@ -9,6 +9,7 @@ import pytest
 from crosswind import ClusterError, Raft
 from crosswind._raft_messages import (
     AppendEntries,
+    AppendEntriesReply,
     End,
     Gap,
     Message,
@@ -211,7 +212,8 @@ def test_a_call_that_may_change_the_members_is_noted_unless_it_is_ignored(calls,
 
 
 @pytest.mark.parametrize(
-    ("field", "offset", "reported"), [("logEnd", 0, 9), ("nextIndex", 1, 9), ("port", 80, None)]
+    ("field", "offset", "reported"),
+    [("logEnd", 0, 9), ("nextIndex", 1, 9), ("port", 80, None), ("commitIndex", -1, None)],
 )
 def test_a_follower_may_report_its_log_in_any_field_that_follows_it(field, offset, reported):
     wire = Wire(Raft()).carry(
@@ -250,3 +252,16 @@ def test_the_mapping_names_the_fields_of_entries_that_are_not_compared():
         "Entry: term, command=key+method",
         "not compared in entries: applied",
     )
+
+
+def test_a_heartbeat_of_its_own_may_carry_the_commit_index():
+    heartbeat = post("/heartbeat", {"term": 2, "leaderId": "a", "commit": 7}, ACCEPTED)
+    wire = Wire(Raft()).carry(heartbeat)
+    assert wire.bodies == [AppendEntries(2, 0, 0, 7)]
+    assert "mapped to AppendEntries" in wire.lines(Setup)[0].mapping[1]
+    assert Wire(Raft(calls={"/heartbeat": "AppendEntries"})).carry(heartbeat).bodies[1].success
+
+
+def test_a_refusal_may_have_an_error_as_its_status_and_no_term():
+    wire = Wire(Raft()).carry(post("/append", APPEND, {"success": False}, status=409))
+    assert wire.bodies[1] == AppendEntriesReply(0, False)
