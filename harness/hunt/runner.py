@@ -215,7 +215,8 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
 
     failures = [folded(failure, attempt) for failure in failures_in(run, measured, findings)]
     if failures:
-        forget_hidden_scenarios(outcome, failures, metadata)
+        proven_steps = {fault.step for fault in run.history.faults() if fault.took_effect}
+        forget_hidden_scenarios(outcome, failures, metadata, proven_steps)
         suspects = [
             failure
             for failure in failures
@@ -292,22 +293,33 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
     outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
 
 
-def forget_hidden_scenarios(outcome: Outcome, failures: Sequence[Failure], metadata: RunFacts) -> None:
+def forget_hidden_scenarios(
+    outcome: Outcome, failures: Sequence[Failure], metadata: RunFacts, proven_steps: set[int]
+) -> None:
     """Take the scenarios that came after a run's first failure for untried, so that they get a healthy cluster.
 
     After one violation of Raft's rules, the logs may be broken, and a second bug cannot be told from its consequences.
+
+    proven_steps: the numbers of the schedule's steps that took effect
     """
     earlier_steps = min((failure.schedule for failure in failures), key=len)
     earlier_faults = {step["nemesis"] for step in earlier_steps}
+    proven_faults = {step["nemesis"] for step in earlier_steps if step["number"] in proven_steps}
     history_names = dict(_fault_names(outcome, metadata))
     scenarios = {name for name, does in metadata.get("declared", {}).items() if does.get("is_scenario")}
 
-    def was_judged(fault: str) -> bool:
-        name = history_names[fault]
-        return name in earlier_faults or name not in scenarios
+    def is_hidden(fault: str) -> bool:
+        return history_names[fault] in scenarios - earlier_faults
 
-    outcome.effective = tuple(filter(was_judged, outcome.effective))
-    outcome.unproven = tuple(filter(was_judged, outcome.unproven))
+    # A scenario may have missed a step before the failure, and reached it only in a later turn.
+    proven_too_late = [
+        fault for fault in outcome.effective if history_names[fault] in scenarios - proven_faults
+    ]
+    unproven = dict.fromkeys([*outcome.unproven, *proven_too_late])
+    outcome.effective = tuple(fault for fault in outcome.effective if fault not in proven_too_late)
+    outcome.unproven = tuple(fault for fault in unproven if not is_hidden(fault))
+    if proven_too_late and not outcome.effective:
+        outcome.faults = 0  # Otherwise `faults_tried` would credit a run's only fault.
 
 
 def _client_warnings(run: Run) -> dict[str, str]:

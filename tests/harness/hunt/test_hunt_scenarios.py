@@ -75,32 +75,55 @@ def test_a_scenario_that_fails_hides_no_later_one_of_its_run():
             steps = [step for step in schedule if step["nemesis"] in faults[: faults.index(cause) + 1]]
             outcome.ending = "no"
             outcome.failure = Failure(Name(cause, (cause,)), cause, "", "", steps, steps[-1]["number"])
-            forget_hidden_scenarios(outcome, outcome.failures, facts_of(attempt.mix))
+            proven_steps = {step["number"] for step in schedule}
+            forget_hidden_scenarios(outcome, outcome.failures, facts_of(attempt.mix), proven_steps)
         return outcome
 
     summary = hunted(model, system=store.__file__, time_s=240, nodes=(3,), all=True)
     assert {run.failure.kind for run in summary.outcomes if run.failure} == broken
 
 
-def test_a_users_scenario_after_a_failure_stays_untried(user_scenarios):
-    first, second = user_scenarios
+def outcome_with_failure_at_5_s(nemeses, *faults):
     job = SimpleNamespace(
         options=Options(store.__file__, 1),
-        attempt=Attempt(1, Mix("register", (first, second, "kill"), 3, back_to_back=True)),
+        attempt=Attempt(1, Mix("register", nemeses, 3, back_to_back=True)),
     )
-    history = build.history(
-        build.call(1, "write", ["k", 1], ["k", 1]),
-        build.fault(3, "first", "first"),
-        build.fault(6, "second", "second"),
-        build.fault(8, "kill", "one"),
-    )
+    history = build.history(build.call(1, "write", ["k", 1], ["k", 1]), *faults)
     history.facts.update(facts_of(job.attempt.mix))
     history.facts["phases"]["load"] = 0
     steps = [{"number": fault.step, "nemesis": fault.nemesis} for fault in history.faults()]
     stored = {"plan": {"workload": "register"}, "schedule": steps}
     run = Run(Path(), stored, history, [failed("linearizability", "", "stale-read", at_s=5)])
+    return runner._outcome(job, run, "", None)
 
-    assert runner._outcome(job, run, "", None).effective == (first, "kill")
+
+def test_a_users_scenario_after_a_failure_stays_untried(user_scenarios):
+    first, second = user_scenarios
+    outcome = outcome_with_failure_at_5_s(
+        (first, second, "kill"),
+        build.fault(3, "first", "first"),
+        build.fault(6, "second", "second"),
+        build.fault(8, "kill", "one"),
+    )
+    assert outcome.faults_tried == (first, "kill")
+
+
+def test_a_runs_only_scenario_stays_untried_after_a_failure(user_scenarios):
+    outcome = outcome_with_failure_at_5_s(user_scenarios[:1], build.fault(6, "first", "first"))
+    assert outcome.faults_tried == ()
+    assert outcome.unproven == ()
+
+
+def test_a_scenario_that_is_proven_only_after_a_failure_stays_untried(user_scenarios):
+    first, second = user_scenarios
+    outcome = outcome_with_failure_at_5_s(
+        user_scenarios,
+        build.fault(1, "first", "first", took_effect=False),
+        build.fault(3, "second", "second"),
+        build.fault(6, "first", "first"),
+    )
+    assert outcome.faults_tried == (second,)
+    assert outcome.unproven == (first,)
 
 
 def test_a_users_scenarios_are_played_among_the_built_in_ones(user_scenarios, tmp_path):
