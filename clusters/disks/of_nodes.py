@@ -162,6 +162,10 @@ class Disks:
         """Return how often the node has reached each crash point."""
         return dict((await self._on_each_disk([node], Disk.points))[0])
 
+    async def record(self, node: str) -> list[str]:
+        """Return a node's disk calls since the last `record`, up to the one that has blocked its disk (Disk.record)."""
+        return list((await self._on_each_disk([node], Disk.record))[0])
+
     async def arm(
         self, node: str, points: Collection[str] | None = None, *, but: Collection[str] = (), nth: int = 1
     ) -> None:
@@ -319,8 +323,21 @@ class HasDisks(ABC):
         return await self._hold_at(nodes, [syncs[turn % len(syncs)]]) or await self._hold_at(nodes, syncs)
 
     async def stall_syncs(self, node: str) -> None:
-        if syncs := await self._sync_points([node]):
+        points = await self.disks.points(node)
+        if syncs := [point for point in points if point.startswith(("before sync ", "before syncfs "))]:
+            await self.disks.record(node)
             await self.disks.arm(node, syncs)
+
+    async def has_stalled_sync(self, node: str) -> bool:
+        return await self.disks.reached(node, 0.0) is not None
+
+    async def wrote_before_stall(self, node: str) -> bool:
+        calls = [call.split(" ", 1) for call in await self.disks.record(node)]
+        if any(operation not in ("sync", "syncfs") for operation, _ in calls):
+            return True
+        # No call shows a write through mmap. So a file that has never had a write call may have changed too.
+        points = await self.disks.points(node)
+        return any(operation == "sync" and f"before write {file}" not in points for operation, file in calls)
 
     async def resume_syncs(self, node: str) -> None:
         await self.disks.release(node)

@@ -89,6 +89,8 @@ class SimDisk:
         self._boot = 0
         self._queue = _Batch()
         self._is_syncing = False
+        self._stalls_syncs = False
+        self._stalled_batch: _Batch | None = None
         self._on_synced: Synced | None = None
         self._on_records: Callable[[Sequence[Record]], None] | None = None
         self._on_failure: Callable[[], None] | None = None
@@ -118,6 +120,20 @@ class SimDisk:
         self._queue.mark = mark
         if not self._is_syncing:
             self._begin_sync()
+
+    def stall_syncs(self) -> None:
+        """Keep the log's next sync from ending, until `resume_syncs`."""
+        self._stalls_syncs = True
+
+    @property
+    def has_stalled_sync(self) -> bool:
+        return self._stalled_batch is not None
+
+    def resume_syncs(self) -> None:
+        self._stalls_syncs = False
+        if self._stalled_batch is not None:
+            self._schedule_end_of_sync(self._stalled_batch)
+            self._stalled_batch = None
 
     def save(self, index: int, term: int, encode: Callable[[], bytes]) -> None:
         """Save a snapshot as the real disk does: write and sync the file, rename it, and sync the directory.
@@ -302,6 +318,7 @@ class SimDisk:
         """Forget the process's queue and its pending sync."""
         self._queue = _Batch()
         self._is_syncing = False
+        self._stalled_batch = None
         self._boot += 1
         self.fails = self.saves = False
         self._replaced_frames = None
@@ -354,6 +371,12 @@ class SimDisk:
         self._is_syncing = True
         self.unsynced = batch.records
         batch.mark = self._write_records(batch.records, batch.mark)
+        if self._stalls_syncs:
+            self._stalled_batch = batch
+        else:
+            self._schedule_end_of_sync(batch)
+
+    def _schedule_end_of_sync(self, batch: _Batch) -> None:
         self._loop.at(self._loop.now_ns + self._draw_sync_ns(), self._end_sync, self._boot, batch)
 
     def _end_sync(self, boot: int, batch: _Batch) -> None:

@@ -30,8 +30,6 @@ if TYPE_CHECKING:
 
 SEEN_WITHIN_S = 2.0
 POLL_S = 0.025
-# A simulated sync cannot wait for a scenario. So a stalled one takes this many times as long as usual.
-STALLED_SYNC_FACTOR = 150
 
 
 @dataclass(slots=True)
@@ -210,10 +208,16 @@ class Harms:
         return {node: {"slow_syncs": 0}}
 
     async def stall_syncs(self, node: str) -> None:
-        await self.slow_disk(node, STALLED_SYNC_FACTOR)
+        self._nodes[node].disk.stall_syncs()
+
+    async def has_stalled_sync(self, node: str) -> bool:
+        return self._nodes[node].disk.has_stalled_sync
+
+    async def wrote_before_stall(self, node: str) -> bool:
+        return True  # A simulated node syncs only after a write.
 
     async def resume_syncs(self, node: str) -> None:
-        await self.mend_disk(node)
+        self._nodes[node].disk.resume_syncs()
 
     async def fail_sync(self, node: str) -> ProcessReports:
         """Make the next sync fail, which ends the node. Return when it has ended, or after 2 s."""
