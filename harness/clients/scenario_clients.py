@@ -69,14 +69,24 @@ class ScenarioClients:
         write = workload.write_of(keys[next(self._write_numbers) % len(keys)], self._rng)
         return await self._ask(node, lambda client: write)
 
-    async def read(self, node: str) -> bool:
+    async def read(self, node: str, on_invoke: Callable[[], None]) -> bool:
+        draw_read = self._choose_read()
+        if draw_read is None:
+            return False
+
+        def draw(client: Client) -> Operation:
+            on_invoke()
+            return draw_read(client)
+
+        return await self._ask(node, draw)
+
+    def _choose_read(self) -> Callable[[Client], Operation] | None:
         workload = self._load.workload
         last_write = self._load.last_write
         if isinstance(workload, Keyed) and last_write is not None:
             read = workload.read_of(workload.key_of(last_write))
-            return await self._ask(node, lambda client: read)
-        draw_read = self._load.probes().get("read")
-        return draw_read is not None and await self._ask(node, draw_read)
+            return lambda client: read
+        return self._load.probes().get("read")
 
     async def _ask(self, node: str, draw: Callable[[Client], Operation]) -> bool:
         idle_callers = self._idle_callers[node]

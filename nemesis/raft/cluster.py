@@ -21,6 +21,8 @@ REPLICATION: tuple[Kind, ...] = ("append", "append-reply", "snapshot", "snapshot
 # A "moment" is this share of a step's timeout. It is long enough for a node to react to a message, and about as long as
 # the shortest election timeout.
 MOMENT_SHARE = 0.1
+# A step's whole timeout, in moments.
+STEP_MOMENTS = 1 / MOMENT_SHARE
 # A node stands for election at least twice in this many moments.
 _TWO_ELECTIONS = 4.0
 # New messages end a wait at once. Deliveries and clients' answers are noticed at this interval.
@@ -121,6 +123,21 @@ class RaftCluster:
         """Return whether a message carries, follows or acknowledges an entry that was appended since the beginning."""
         return sent.reaches(self.last_index + 1)
 
+    def term_of(self, node: str) -> int:
+        """Return the latest term that a node's messages have shown. A pre-vote only proposes a term."""
+        messages = self.sent("vote", "vote-reply", *REPLICATION, sender=node)
+        return max((sent.message.body.term for sent in messages), default=0)
+
+    def leads(self, node: str) -> bool:
+        """Return whether a node's last request was that of a leader."""
+        requests = self.sent("append", *CANDIDACY, sender=node)
+        return bool(requests) and requests[-1].kind == "append"
+
+    def from_now(self) -> Callable[[Sent], bool]:
+        """Return a function for `where` that chooses the messages that are sent after this call."""
+        earlier_count = len(self._traffic.sent)
+        return lambda sent: sent.number >= earlier_count
+
     async def expect(
         self, step: str, *kinds: Kind, sender: Nodes = None, to: Nodes = None, where: Where = None
     ) -> Sent:
@@ -189,7 +206,7 @@ class RaftCluster:
         """
         self.cut("append", "snapshot", sender=candidates)
         for candidate in candidates:
-            if self._leads(candidate):
+            if self.leads(candidate):
                 await self.depose(candidate)
 
         voters = (by,) if by else candidates
@@ -259,6 +276,21 @@ class RaftCluster:
             raise TypeError('this scenario stalls a disk, so it needs @raft_scenario(crash="power-off")')
         await self._outages.stall_syncs(node)
 
+    async def watch_for_sync(self, node: str, moments: float = 1.0) -> bool:
+        """Wait a moment for a node to begin a sync after `stall_syncs`. Return whether one waits now."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + moments * self._moment_s
+        while not await self._outages.has_stalled_sync(node):
+            if loop.time() >= deadline_s:
+                return False
+            await asyncio.sleep(_POLL_S)
+        return True
+
+    async def expect_sync(self, step: str, node: str) -> None:
+        """Wait until a node has written something since `stall_syncs`, and its sync waits."""
+        self.require(step, await self.watch_for_sync(node, STEP_MOMENTS))
+        self.require(step, await self._outages.wrote_before_stall(node))
+
     async def resume_syncs(self, node: str) -> None:
         await self._outages.resume_syncs(node)
 
@@ -274,7 +306,19 @@ class RaftCluster:
 
     def read(self, node: str) -> asyncio.Task[bool]:
         """Ask a node for what the last acknowledged write has changed. The task's result tells whether it answered."""
-        return self._operate(self._clients.read(node))
+        return self._operate(self._clients.read(node, lambda: None))
+
+    async def begin_read(self, node: str) -> asyncio.Task[bool]:
+        """Do the same as `read`, but wait until a client has invoked the read."""
+        invoked = asyncio.Event()
+        read = self._operate(self._clients.read(node, invoked.set))
+        await self._until(lambda: invoked.is_set() or read.done(), self._timeout_s)
+        self.require(f"a client asks {node} to read", invoked.is_set())
+        return read
+
+    async def finish(self, *operations: asyncio.Task[bool]) -> None:
+        """Wait until reads or writes have ended, or for a step's whole timeout. A correct node need not answer."""
+        await asyncio.wait(operations, timeout=self._timeout_s)
 
     async def commit(self, leader: str) -> None:
         """Write at a leader, and wait for its acknowledgement."""
@@ -339,11 +383,6 @@ class RaftCluster:
     def has_interfered(self) -> bool:
         """Return whether any message was kept back, or any node stopped."""
         return bool(self._traffic.kept_count or self._outages.count)
-
-    def _leads(self, node: str) -> bool:
-        """Return whether a node's last request was that of a leader."""
-        requests = self.sent("append", *CANDIDACY, sender=node)
-        return bool(requests) and requests[-1].kind == "append"
 
     def _operate(self, operation: Coroutine[Any, Any, bool]) -> asyncio.Task[bool]:
         self._operations.append(asyncio.create_task(operation))

@@ -61,6 +61,12 @@ class Outages:
         self._stalled.append(node)
         await self._cluster.stall_syncs(node)
 
+    async def has_stalled_sync(self, node: str) -> bool:
+        return node in self._stalled and await self._cluster.has_stalled_sync(node)
+
+    async def wrote_before_stall(self, node: str) -> bool:
+        return await self._cluster.wrote_before_stall(node)
+
     async def resume_syncs(self, node: str) -> None:
         if node in self._stalled:
             self._stalled.remove(node)

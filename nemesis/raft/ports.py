@@ -53,6 +53,12 @@ class CanSteerRaft(CanKill, CanPause, Protocol):
     async def stall_syncs(self, node: str) -> None:
         """Keep the node's next sync from ending. This needs the capability "disk"."""
 
+    async def has_stalled_sync(self, node: str) -> bool:
+        """Return whether a sync of the node waits now."""
+
+    async def wrote_before_stall(self, node: str) -> bool:
+        """Return whether the node wrote between `stall_syncs` and the sync that waits. Ask only once for a stall."""
+
     async def resume_syncs(self, node: str) -> None:
         """Undo `stall_syncs`."""
 
@@ -69,5 +75,8 @@ class ScenarioClients(Protocol):
     async def write(self, node: str) -> bool:
         """Send a write to a node, and return whether it was acknowledged."""
 
-    async def read(self, node: str) -> bool:
-        """Ask a node for what the last acknowledged write has changed, and return whether it answered."""
+    async def read(self, node: str, on_invoke: Callable[[], None]) -> bool:
+        """Ask a node for what the last acknowledged write has changed, and return whether it answered.
+
+        on_invoke: is called when a client begins the read. That never happens without a session or a read operation
+        """

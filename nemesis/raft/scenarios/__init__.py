@@ -2,16 +2,19 @@
 
 votes.py     a term has one leader, because each node votes once, and only votes of that term count (5.2)
 logs.py      a leader has all committed entries, because a majority keeps them, and votes for no lesser log (5.3, 5.4)
+syncs.py     a majority keeps an entry, because a follower acknowledges it only after its sync (figure 2)
 old_terms.py a committed entry stays, because a leader counts replicas only for entries of its own term (5.4.2)
 repairs.py   logs that agree on an entry agree on all before it, because a replaced entry is gone for good (5.3)
 clients.py   a client gets an answer only from a node that still leads, and only for its own entry (8)
 steps.py     the steps that several of them share
+
+A timer may help to bring a step about, but it proves none. docs/database/raft-scenarios.md lists what each must prove.
 """
 
 from __future__ import annotations
 
 from crosswind.nemesis.raft.scenario import Scenario
-from crosswind.nemesis.raft.scenarios import clients, logs, old_terms, repairs, votes
+from crosswind.nemesis.raft.scenarios import clients, logs, old_terms, repairs, syncs, votes
 
 SCENARIOS = (
     Scenario.of(votes.voter_restarts, "kill"),
@@ -23,7 +26,7 @@ SCENARIOS = (
     Scenario.of(logs.older_log),
     Scenario.of(old_terms.figure_eight),
     Scenario.of(old_terms.old_match),
-    Scenario.of(logs.follower_loses_power, "power-off"),
+    Scenario.of(syncs.follower_loses_power, "power-off"),
     Scenario.of(logs.late_append),
     Scenario.of(logs.deposed_append),
     Scenario.of(logs.leads_again),

@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from crosswind.nemesis.raft.cluster import RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached
-from crosswind.nemesis.raft.scenarios.steps import REQUEST_ARRIVES, replace_leader, strand_entries
+from crosswind.nemesis.raft.scenarios.steps import (
+    REQUEST_ARRIVES,
+    deliver_to_leader,
+    replace_leader,
+    require_leader,
+    strand_entries,
+)
 
 
 async def deposed_read(raft: RaftCluster) -> None:
@@ -13,9 +21,9 @@ async def deposed_read(raft: RaftCluster) -> None:
     If it answers without asking a majority, the read is stale.
     """
     raft.isolate(raft.leader)
-    await _wake_deposed_leader(raft)
-    raft.read(raft.leader)
-    await raft.wait_for_clients()
+    read = await _ask_deposed_leader(raft)
+    await raft.resume(raft.leader)
+    await raft.finish(read, raft.read(raft.leader))
 
 
 async def late_ack(raft: RaftCluster) -> None:
@@ -30,10 +38,13 @@ async def late_ack(raft: RaftCluster) -> None:
         where=lambda reply: reply.body.success and reply.parcel.state == "waiting",
     )
     raft.isolate(raft.leader)
-    await _wake_deposed_leader(raft)
-    await raft.deliver("the old acknowledgement arrives", ack)
-    raft.read(raft.leader)
-    await raft.wait_for_clients()
+    read = await _ask_deposed_leader(raft)
+    is_awake = raft.from_now()
+    await raft.resume(raft.leader)
+    # The read must come first. A leader that waits for its earlier calls sends nothing to show that it runs again.
+    await raft.watch_for(sender=raft.leader, where=is_awake, moments=REQUEST_ARRIVES)
+    await deliver_to_leader(raft, "the old acknowledgement arrives", ack, raft.term)
+    await raft.finish(read, raft.read(raft.leader))
 
 
 async def replaced_entry(raft: RaftCluster) -> None:
@@ -44,17 +55,36 @@ async def replaced_entry(raft: RaftCluster) -> None:
     # The first index may go to the successor's empty entry, which many systems never pass to their state machine.
     writes = await strand_entries(raft, 2)
     elected = await replace_leader(raft)
-    is_waiting = not all(write.done() for write in writes)
+    is_connected = raft.from_now()
     raft.connect(elected.leader, raft.leader)
+    await raft.expect(
+        "the successor calls the old leader",
+        "append",
+        "snapshot",
+        sender=elected.leader,
+        to=raft.leader,
+        where=is_connected,
+    )
+    # From this message on, a correct node may tell its clients that it no longer leads.
+    is_waiting = not any(write.done() for write in writes)
     await raft.expect(
         "the old leader accepts another entry at that index",
         "append-reply",
         sender=raft.leader,
         where=raft.has_new_entry,
     )
-    await raft.wait_for_clients()
-    raft.read(elected.leader)
-    await raft.wait_for_clients()
+    step = "the old leader learns that the other entry is committed"
+    commit = await raft.expect(
+        step,
+        "append",
+        to=raft.leader,
+        where=lambda append: is_connected(append) and append.body.leader_commit > raft.last_index,
+    )
+    await raft.deliver(step, commit)
+
+    # The read can show a lost write only after its acknowledgement.
+    await raft.finish(*writes)
+    await raft.finish(raft.read(elected.leader))
     raft.require("the old leader's client still waits after the election", is_waiting, is_chance=False)
 
 
@@ -69,16 +99,21 @@ async def new_leader_read(raft: RaftCluster) -> None:
     await raft.commit(raft.leader)
     raft.isolate(raft.leader)
 
-    await raft.elect(successor, by=voter)
-    raft.read(successor)
+    elected = await raft.elect(successor, by=voter)
+    read = await raft.begin_read(successor)
+    await raft.wait(REQUEST_ARRIVES)
     # The voter lacks the write. So its first replies confirm the leader, but commit nothing.
     raft.connect(successor, voter)
     raft.hold("append-reply", sender=voter, where=raft.has_new_entry)
-    await raft.wait_for_clients()
+    step = "the voter answers the new leader in its term"
+    reply = await raft.expect(step, "append-reply", sender=voter, to=successor, where=raft.from_now())
+    raft.require(step, reply.body.term <= elected.term)
+    require_leader(raft, step, successor, elected.term)
+    await raft.finish(read)
 
 
-async def _wake_deposed_leader(raft: RaftCluster) -> None:
-    """Pause the leader until its successor has committed a write. A read already waits there when it wakes."""
+async def _ask_deposed_leader(raft: RaftCluster) -> asyncio.Task[bool]:
+    """Pause the leader, and let its successor commit a write. Return a read that waits for the leader to wake."""
     await raft.pause(raft.leader)
     try:
         await replace_leader(raft)
@@ -86,6 +121,7 @@ async def _wake_deposed_leader(raft: RaftCluster) -> None:
         # Some nodes do nothing else while they connect to a paused peer. The leader stays isolated.
         await raft.resume(raft.leader)
         await replace_leader(raft)
-    raft.read(raft.leader)
+    read = await raft.begin_read(raft.leader)
     await raft.wait(REQUEST_ARRIVES)
-    await raft.resume(raft.leader)
+    require_leader(raft, "the old leader is asked before it steps down", raft.leader, raft.term)
+    return read

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, RaftCluster
+from collections.abc import Callable
+
+from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, STEP_MOMENTS, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached
 from crosswind.nemesis.raft.scenarios.steps import (
+    REQUEST_ARRIVES,
     STRANDED_ENTRIES,
+    deliver_to_leader,
     has_entries,
+    has_own_entry,
     is_granted,
-    read_without_leader,
+    read_without,
     replace_leader,
     strand_entries,
 )
@@ -30,7 +35,10 @@ async def shorter_log(raft: RaftCluster) -> None:
     raft.cut("append", "snapshot", to=candidate)
     await raft.commit(raft.leader)
     raft.isolate(raft.leader)
-    await _stand_with_lesser_log(raft, candidate, voter)
+
+    request, voters_request = await _stand_with_lesser_log(raft, candidate, voter)
+    is_shorter = request.body.last_log_index < voters_request.body.last_log_index
+    raft.require("the candidate has the shorter log", is_shorter)
 
 
 async def older_log(raft: RaftCluster) -> None:
@@ -50,31 +58,8 @@ async def older_log(raft: RaftCluster) -> None:
     request, voters_request = await _stand_with_lesser_log(raft, candidate, elected.voter)
     is_longer = request.body.last_log_index > voters_request.body.last_log_index
     raft.require("the old leader has the longer log", is_longer)
-
-
-async def follower_loses_power(raft: RaftCluster) -> None:
-    """Cut the power of the only follower that has an entry, just as it acknowledges.
-
-    If it answers before its sync has ended, the next leader lacks the entry.
-    """
-    follower, other = raft.followers
-    raft.cut("append", "snapshot", to=other)
-    raft.cut(*CANDIDACY)
-    raft.hold("append-reply", sender=follower, where=raft.has_new_entry)
-    await raft.stall_syncs(follower)
-    raft.write(raft.leader)
-    if not await raft.watch_for("append-reply", where=raft.has_new_entry, moments=0.5):
-        await raft.resume_syncs(follower)
-    ack = await raft.expect("one follower acknowledges an entry", "append-reply", where=raft.has_new_entry)
-    raft.cut(to=follower)
-    await raft.crash(follower)
-
-    with raft.if_possible():
-        await raft.deliver("the leader gets the acknowledgement", ack)
-        await raft.wait_for_clients()
-    await raft.start(follower)
-    with raft.if_possible():
-        await read_without_leader(raft)
+    is_older = request.body.last_log_term < voters_request.body.last_log_term
+    raft.require("the old leader has the older log", is_older)
 
 
 async def late_append(raft: RaftCluster) -> None:
@@ -102,9 +87,8 @@ async def late_append(raft: RaftCluster) -> None:
     await raft.commit(raft.leader)
 
     raft.isolate(raft.leader)
-    await raft.deliver("the first request arrives after later ones", old)
-    with raft.if_possible():
-        await read_without_leader(raft)
+    await _deliver_in_its_term(raft, "the first request arrives after later ones", old)
+    await read_without(raft, raft.leader)
 
 
 async def deposed_append(raft: RaftCluster) -> None:
@@ -124,10 +108,11 @@ async def deposed_append(raft: RaftCluster) -> None:
     raft.isolate(raft.leader)
 
     elected = await replace_leader(raft)
+    is_later = raft.from_now()
     await raft.deliver("the entry of the earlier term arrives", old_appends[elected.voter])
-    await raft.wait(0.2)
-    with raft.if_possible():
-        await raft.commit(elected.leader)
+    await _watch_for_reply(raft, old_appends[elected.voter], is_later)
+    # Only the voter can acknowledge this write, so its replies show what it has done to its log.
+    await raft.commit(elected.leader)
 
 
 async def leads_again(raft: RaftCluster) -> None:
@@ -145,8 +130,20 @@ async def leads_again(raft: RaftCluster) -> None:
     elected = await raft.elect(raft.leader, by=voter)
     raft.write(raft.leader)
     raft.read(raft.leader)
-    await raft.watch_for("append", where=lambda append: append.term == elected.term and has_entries(append))
-    await raft.deliver("the acknowledgement of the earlier term arrives", ack)
+
+    def has_current_entry(append: Sent) -> bool:
+        return append.term == elected.term and has_own_entry(append)
+
+    if not await raft.watch_for("append", where=has_current_entry, moments=REQUEST_ARRIVES):
+        # Some leaders send the entry only after the voter has answered their earlier requests.
+        raft.connect(raft.leader, voter)
+        raft.cut("append", where=has_current_entry)
+    await raft.expect("the leader has a new entry that no follower gets", "append", where=has_current_entry)
+    await deliver_to_leader(raft, "the acknowledgement of the earlier term arrives", ack, elected.term)
+    # Its next request shows what it has committed. It need not send one, since its last ones have no reply.
+    await raft.watch_for(
+        "append", *CANDIDACY, sender=raft.leader, where=raft.from_now(), moments=STEP_MOMENTS
+    )
     await raft.wait_for_clients()
 
 
@@ -155,7 +152,7 @@ async def late_snapshot(raft: RaftCluster) -> None:
 
     If the follower installs it, its log or its state goes back.
     """
-    follower, other = raft.followers
+    follower, _ = raft.followers
     raft.isolate(follower)
     await raft.pause(follower)  # Otherwise it would come back with a later term.
     for _ in range(ENTRIES_FOR_SNAPSHOT // CONCURRENT_WRITES):
@@ -180,25 +177,40 @@ async def late_snapshot(raft: RaftCluster) -> None:
     raft.release("snapshot", where=lambda snapshot: snapshot.message.connection != old.message.connection)
     await raft.expect("the follower catches up without that snapshot", where=has_caught_up)
 
-    raft.cut("append", "snapshot", to=other)
+    raft.cut("append", "snapshot", to=[node for node in raft.nodes if node != follower])
     await raft.commit(old.sender)
     raft.isolate(old.sender)
-    await raft.deliver("the first snapshot arrives after newer entries", old)
-    with raft.if_possible():
-        raft.require("the first leader still leads", old.sender == raft.leader)
-        await read_without_leader(raft)
+    await _deliver_in_its_term(raft, "the first snapshot arrives after newer entries", old)
+    await read_without(raft, old.sender)
+
+
+async def _watch_for_reply(raft: RaftCluster, request: Sent, is_later: Callable[[Sent], bool]) -> Sent | None:
+    """Return the reply to a request that was overtaken. A correct node may ignore such a request."""
+    return await raft.watch_for(
+        "append-reply",
+        "snapshot-reply",
+        sender=request.receiver,
+        to=request.sender,
+        where=lambda reply: is_later(reply) and reply.request in (request, None),
+    )
+
+
+async def _deliver_in_its_term(raft: RaftCluster, step: str, request: Sent) -> None:
+    """Deliver a request that was overtaken. A follower in a later term would refuse it, with or without a bug."""
+    is_later = raft.from_now()
+    await raft.deliver(step, request)
+    in_time = f"{step}, and before its term ends"
+    raft.require(in_time, raft.term_of(request.receiver) <= request.term)
+    if reply := await _watch_for_reply(raft, request, is_later):
+        raft.require(in_time, reply.body.term <= request.term)
 
 
 async def _stand_with_lesser_log(raft: RaftCluster, candidate: str, voter: str) -> tuple[Sent, Sent]:
     """Let a candidate ask a voter that is free to vote for it. Return its request, and one of the voter's own."""
     raft.cut(*CANDIDACY, *BALLOTS)
     # A voter that has recently heard a leader may refuse for that reason alone.
-    earlier_count = len(raft.sent())
     voters_request = await raft.expect(
-        "the voter misses its leader",
-        *CANDIDACY,
-        sender=voter,
-        where=lambda sent: sent.number >= earlier_count,
+        "the voter misses its leader", *CANDIDACY, sender=voter, where=raft.from_now()
     )
     raft.hold(*CANDIDACY, sender=candidate, to=voter)
     raft.release(*BALLOTS, sender=voter, to=candidate)
@@ -221,9 +233,9 @@ async def _stand_with_lesser_log(raft: RaftCluster, candidate: str, voter: str) 
     for _ in range(MAX_ELECTIONS):
         request = await raft.expect(step, *CANDIDACY, sender=candidate, to=voter, where=is_next)
         reply = await raft.answer(step, request)
-        # A refusal says nothing about the logs if the voter was already in that term.
-        voters_term = max(sent.term for sent in raft.sent("append") + raft.sent("vote", sender=voter))
-        if is_granted(reply) or request.term > voters_term:
+        if is_granted(reply) and request.kind == "pre-vote":
+            continue  # Only the vote itself shows whether the voter compares the logs.
+        if is_granted(reply) or await _was_free_to_vote(raft, request, reply):
             break
     else:
         raise NotReached(step)
@@ -235,3 +247,18 @@ async def _stand_with_lesser_log(raft: RaftCluster, candidate: str, voter: str) 
             raft.read(candidate)
             await raft.wait_for_clients()
     return request, voters_request
+
+
+async def _was_free_to_vote(raft: RaftCluster, request: Sent, refusal: Sent) -> bool:
+    """Return whether a request's term was new to the voter. Otherwise its refusal says nothing about the logs."""
+    voter = refusal.sender
+    earlier_requests = raft.sent("append") + raft.sent("vote", sender=voter)
+    if refusal.body.term > request.term or any(sent.term >= request.term for sent in earlier_requests):
+        return False
+    if raft.sent("pre-vote", sender=voter):
+        return True  # Its pre-votes are cut, so it cannot stand.
+    # The voter may have stood in that term, with a request that is slower than its refusal.
+    candidacy = await raft.expect(
+        "the voter stands again", "vote", sender=voter, where=lambda sent: sent.term >= request.term
+    )
+    return candidacy.term > request.term

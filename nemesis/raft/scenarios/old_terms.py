@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import Elected, RaftCluster
-from crosswind.nemesis.raft.scenarios.steps import REQUEST_ARRIVES, strand_entries
+from crosswind.nemesis.raft.scenarios.steps import (
+    REQUEST_ARRIVES,
+    deliver_to_leader,
+    has_own_entry,
+    strand_entries,
+)
 from crosswind.nemesis.raft.traffic import Sent
 
 # More than the entries that replace them, and the two writes that follow, even if each leader adds an empty entry.
@@ -16,10 +21,11 @@ async def figure_eight(raft: RaftCluster) -> None:
     If the leader commits it by counting replicas, a committed entry is lost.
     """
     rival = await _replicate_old_entries(raft, 1)
+    raft.isolate(raft.leader)
+    # Only this election proves that the rival has an entry with which it can replace the old one.
+    await raft.elect(rival.leader, by=rival.voter)
+    raft.connect(rival.leader, rival.voter)
     with raft.if_possible():
-        raft.isolate(raft.leader)
-        await raft.elect(rival.leader, by=rival.voter)
-        raft.connect(rival.leader, rival.voter)
         await raft.commit(rival.leader)
 
 
@@ -51,9 +57,9 @@ async def old_match(raft: RaftCluster) -> None:
     raft.cut("append", sender=first)
     is_shorter = not ack.reaches(raft.last_index + OLD_ENTRIES)
     raft.require("the first leader's log is shorter than before", is_shorter, is_chance=False)
-    raft.write(first)
-    await raft.wait(REQUEST_ARRIVES)
-    await raft.deliver("the first leader counts replicas", ack)
+    await _write_unseen(raft, first)
+    await deliver_to_leader(raft, "the first leader counts replicas", ack, last.term)
+    await _expect_unreplicated_entry(raft, ack, last)
     await raft.wait_for_clients()
 
 
@@ -78,8 +84,14 @@ async def _replicate_old_entries(raft: RaftCluster, count: int) -> Elected:
     raft.hold("append", sender=first, to=rival.voter, where=has_begun)
     index = raft.last_index
     while index < raft.last_index + count:
-        append = await _deliver_old_entry(raft, index + 1, again)
-        index = append.body.prev_log_index + len(append.body.entries)
+        ack = await _deliver_old_entry(raft, index + 1, again)
+        index = ack.last_index or 0
+    await raft.expect(
+        "the first leader shows its commit index",
+        "append",
+        sender=first,
+        where=lambda append: append.term == again.term and append.number > ack.number,
+    )
     await raft.watch_for(
         "append", sender=first, where=lambda later: later.body.leader_commit > raft.last_index
     )
@@ -87,11 +99,7 @@ async def _replicate_old_entries(raft: RaftCluster, count: int) -> Elected:
 
 
 async def _deliver_old_entry(raft: RaftCluster, index: int, elected: Elected) -> Sent:
-    """Deliver the request with this entry to the leader's voter, and return that request."""
-
-    def has_own_entry(append: Sent) -> bool:
-        return any(entry.term == elected.term for entry in append.body.entries)
-
+    """Deliver the request with this entry to the leader's voter, and return its acknowledgement."""
     append = await raft.expect(
         "the first leader sends its old entry again",
         "append",
@@ -106,19 +114,39 @@ async def _deliver_old_entry(raft: RaftCluster, index: int, elected: Elected) ->
 
     if index == raft.last_index + 1:
         # A leader may look at the term of its last entry, in place of the one that it commits.
-        raft.write(elected.leader)
-        await raft.wait(REQUEST_ARRIVES)
+        await _write_unseen(raft, elected.leader)
 
     step = "a majority has the old entry"
     await raft.deliver(step, append)
-    await raft.expect(
+    ack = await raft.expect(
         step,
         "append-reply",
         sender=elected.voter,
         to=elected.leader,
         where=lambda reply: reply.reaches(index),
     )
-    return append
+    await deliver_to_leader(raft, "the first leader counts the old entry's replicas", ack, elected.term)
+    return ack
+
+
+async def _write_unseen(raft: RaftCluster, leader: str) -> None:
+    """Write at a leader that may send nothing until it gets a reply. Each attempt gives the write more time."""
+    raft.write(leader)
+    await raft.wait(REQUEST_ARRIVES * (raft.attempt + 1))
+
+
+async def _expect_unreplicated_entry(raft: RaftCluster, ack: Sent, elected: Elected) -> None:
+    """Require that a leader has an entry after the acknowledged ones, by the time of its first request after those."""
+    step = "the first leader has an entry that no follower has"
+    acked_index = ack.last_index or 0
+    is_later = raft.from_now()
+
+    def shows_log_end(append: Sent) -> bool:
+        follows_ack = is_later(append) and append.body.prev_log_index >= acked_index
+        return append.term == elected.term and (follows_ack or append.reaches(acked_index + 1))
+
+    append = await raft.expect(step, "append", to=ack.sender, where=shows_log_end)
+    raft.require(step, append.reaches(acked_index + 1))
 
 
 def _carries(append: Sent, index: int, term: int) -> bool:

@@ -36,13 +36,32 @@ async def replace_leader(raft: RaftCluster) -> Elected:
     return elected
 
 
-async def read_without_leader(raft: RaftCluster) -> None:
-    """Let the followers elect one of them, and ask it for the last acknowledged write."""
-    raft.isolate(raft.leader)
-    elected = await raft.elect(*raft.followers)
+async def read_without(raft: RaftCluster, leader: str) -> None:
+    """Let a leader's followers elect one of them, and ask it for the last acknowledged write.
+
+    The election shows what their logs have lost. Without it, the leader would repair that unseen.
+    """
+    raft.isolate(leader)
+    elected = await raft.elect(*(node for node in raft.nodes if node != leader))
     raft.connect(elected.leader, elected.voter)
     raft.read(elected.leader)
     await raft.wait_for_clients()
+
+
+def require_leader(raft: RaftCluster, step: str, node: str, term: int) -> None:
+    """End the scenario if a node's messages show that it no longer leads this term."""
+    raft.require(step, raft.leads(node) and raft.term_of(node) == term)
+
+
+async def deliver_to_leader(raft: RaftCluster, step: str, reply: Sent, term: int) -> None:
+    """Deliver a reply while its receiver leads this term. Any other node ignores it, with or without a bug."""
+    await raft.deliver(step, reply)
+    require_leader(raft, f"{step} before {reply.receiver} steps down", reply.receiver, term)
+
+
+def has_own_entry(append: Sent) -> bool:
+    """Return whether a request has an entry of its leader's term."""
+    return any(entry.term == append.term for entry in append.body.entries)
 
 
 def has_entries(append: Sent) -> bool:

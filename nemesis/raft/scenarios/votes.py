@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, Elected, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached
-from crosswind.nemesis.raft.scenarios.steps import is_granted
+from crosswind.nemesis.raft.scenarios.steps import has_own_entry, is_granted
 from crosswind.nemesis.raft.traffic import Sent
 
 # How many elections a scenario watches for two rivals, before it begins again.
@@ -28,7 +28,18 @@ async def winner_restarts(raft: RaftCluster) -> None:
     """
     first = await _elect_without_old_leader(raft)
     raft.isolate(first.voter)
-    await _ask_after_restart(raft, first.leader, first.term)
+    reply = await _ask_after_restart(raft, first.leader, first.term)
+    if is_granted(reply):
+        return
+
+    # With an entry of its own term, the winner refuses the other's log, whatever it remembers of its vote.
+    candidacy = await raft.expect(
+        "the winner shows its log", *CANDIDACY, sender=first.leader, where=raft.from_now()
+    )
+    appends = raft.sent("append", where=lambda append: append.term == first.term)
+    begins_with_entry = has_own_entry(appends[0])
+    step = "the winner has no entry of its own term"
+    raft.require(step, candidacy.body.last_log_term < first.term, is_chance=not begins_with_entry)
 
 
 async def voter_loses_power(raft: RaftCluster) -> None:
@@ -87,11 +98,17 @@ async def late_vote(raft: RaftCluster) -> None:
     vote = await raft.expect("the voter grants its vote", "vote-reply", to=candidate, where=is_granted)
 
     raft.cut("vote")
-    request = await raft.expect(
+    await raft.expect(
         "the candidate stands again", "vote", sender=candidate, where=lambda request: request.term > vote.term
     )
     await raft.deliver("the vote of the earlier term arrives", vote)
-    await raft.watch_for("append", sender=candidate, where=lambda append: append.term >= request.term)
+    request = raft.sent(*CANDIDACY, sender=candidate)[-1]
+    raft.require("the vote arrives during the later election", request.kind == "vote")
+
+    def ends_election(sent: Sent) -> bool:
+        return sent.number > request.number and (sent.kind != "vote" or sent.term > request.term)
+
+    await raft.expect("the later election ends", "append", *CANDIDACY, sender=candidate, where=ends_election)
 
 
 async def _elect_without_old_leader(raft: RaftCluster) -> Elected:
@@ -102,8 +119,8 @@ async def _elect_without_old_leader(raft: RaftCluster) -> Elected:
     return elected
 
 
-async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> None:
-    """Restart a node that has voted in this term, and let a second candidate ask it.
+async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent:
+    """Restart a node that has voted in this term, and let a second candidate ask it. Return its reply.
 
     A held request would die with the voter's connections. So the second candidate is the old leader, which has been
     down since the term before, and now stands for the same term.
@@ -133,6 +150,7 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> None:
     reply = await raft.answer(step, request)
     raft.require(step, request.term == term and reply.body.term <= term)
     await raft.watch_for("append", sender=rival, where=lambda append: append.term == term)
+    return reply
 
 
 async def _ask_until_one_wins(raft: RaftCluster, rivals: tuple[str, str], voter: str) -> tuple[Sent, Sent]:

@@ -1,0 +1,116 @@
+"""The scenario in which a follower could acknowledge an entry that is not on its disk (Raft's paper, figure 2)."""
+
+from __future__ import annotations
+
+from crosswind.nemesis.raft.cluster import CANDIDACY, RaftCluster
+from crosswind.nemesis.raft.scenario import NotReached
+from crosswind.nemesis.raft.scenarios.steps import read_without
+from crosswind.nemesis.raft.traffic import Sent
+
+# A correct follower is silent while its sync waits, so each one costs this many moments. The silence counts only if an
+# acknowledgement without a stall takes less than half as long. So a shorter stall rules out more slow systems.
+STALL_MOMENTS = 5.0
+# The time in which a follower ends the work of earlier requests. With much more, it would stand for election.
+_IDLE_MOMENTS = 0.05
+
+
+async def follower_loses_power(raft: RaftCluster) -> None:
+    """Cut the power of the only follower that has an entry, just as it acknowledges.
+
+    If it answers before its sync has ended, the next leader lacks the entry.
+    """
+    follower, other = raft.followers
+    raft.cut("append", "snapshot", to=other)
+    raft.cut(*CANDIDACY)
+    await _send_entry_to_stalled_disk(raft, follower)
+
+    if ack := await _watch_for_early_ack(raft, follower):
+        raft.cut(to=follower)
+        await raft.expect(
+            "the follower acknowledges while its disk is stalled", where=lambda sent: sent is ack
+        )
+        # A sync that has not begun yet could get through while the power is being cut.
+        await raft.watch_for_sync(follower)
+        await raft.crash(follower)
+    else:
+        # The follower waits for a sync. Only a power loss shows whether that sync saves the entry.
+        await _end_stall(raft, follower)
+        ack = await _hold_ack_without_stall(raft, follower)
+        raft.cut(to=ack.sender)
+        await raft.crash(ack.sender)
+        with raft.if_possible():
+            await raft.deliver("the leader gets the acknowledgement", ack)
+
+    await raft.wait_for_clients()
+    await raft.start(ack.sender)
+    await read_without(raft, ack.receiver)
+
+
+async def _send_entry_to_stalled_disk(raft: RaftCluster, follower: str) -> None:
+    """Stall the disk just before an entry arrives. The sync of an earlier request would silence any follower."""
+    raft.hold("append", to=follower, where=raft.has_new_entry)
+    raft.write(raft.leader)
+    append = await raft.expect("the leader sends an entry", "append", to=follower, where=raft.has_new_entry)
+    raft.hold("append", to=follower)
+
+    await raft.wait(_IDLE_MOMENTS)
+    await raft.stall_syncs(follower)
+    is_busy = await raft.watch_for_sync(follower, _IDLE_MOMENTS)
+    raft.require("the follower's disk is idle until the entry arrives", not is_busy)
+    await raft.deliver("the entry reaches a follower whose disk is stalled", append)
+
+
+async def _watch_for_early_ack(raft: RaftCluster, follower: str) -> Sent | None:
+    """Return the follower's acknowledgement, or None if it has begun a sync and then stays silent."""
+
+    async def watch(moments: float) -> Sent | None:
+        return await raft.watch_for(
+            "append-reply", sender=follower, where=raft.has_new_entry, moments=moments
+        )
+
+    if ack := await watch(0.5):
+        return ack
+    try:
+        await raft.expect_sync("the follower writes the entry, and begins a sync", follower)
+    except NotReached:
+        if ack := await watch(0):
+            return ack
+        raise
+    # If the leader has given up its call, only the reply to a later one can acknowledge the entry.
+    raft.connect(raft.leader, follower)
+    return await watch(STALL_MOMENTS)
+
+
+async def _end_stall(raft: RaftCluster, follower: str) -> None:
+    """Let the sync end. The follower must have the entry, or else it has stood for election and synced only that."""
+
+    def shows_entry(sent: Sent) -> bool:
+        if sent.kind in CANDIDACY:
+            return bool(sent.body.last_log_index > raft.last_index)
+        return raft.has_new_entry(sent)
+
+    await raft.resume_syncs(follower)
+    await raft.expect(
+        "the follower has the entry, and did not acknowledge it during its sync",
+        sender=follower,
+        where=shows_entry,
+    )
+
+
+async def _hold_ack_without_stall(raft: RaftCluster, follower: str) -> Sent:
+    """Return the held acknowledgement of an entry that only one follower has."""
+    # The stall was longer than an election timeout, so the leader may have lost its term.
+    leader, term, voter = await raft.elect(raft.leader, follower)
+    raft.connect(leader, voter)
+    await raft.commit(leader)
+    log_end = max(append.last_index or 0 for append in raft.sent("append") if append.term == term)
+
+    def is_new(sent: Sent) -> bool:
+        return sent.term == term and sent.reaches(log_end + 1)
+
+    raft.hold("append-reply", sender=voter, where=is_new)
+    raft.write(leader)
+    await raft.expect("the leader sends an entry", "append", to=voter, where=is_new)
+    is_prompt = await raft.watch_for("append-reply", where=is_new, moments=STALL_MOMENTS / 2)
+    raft.require("an acknowledgement takes less than half as long as the stall", is_prompt)
+    return await raft.expect("one follower acknowledges an entry", "append-reply", where=is_new)
