@@ -70,6 +70,19 @@ _WITHOUT_NO_OP = Edit("raft.go", "\tr.propose(&pb.Entry{})\n", "")
 _PATIENT_CALLS = Edit(
     "raft.go", "context.Background(), electionTimeout)", "context.Background(), 5*time.Second)"
 )
+# A new leader's empty entry is not delayed, because its voter would stand for election meanwhile.
+_DELAY = """	if n := len(request.Entries); n > 0 && request.Entries[n-1].Method != "" {{
+		{}time.Sleep(320 * time.Millisecond)
+	}}
+"""
+_SENDS = "request := r.nextRequest(p); request != nil {\n"
+_RECEIVES = "(*pb.AppendReply, error) {\n"
+_LONGER_TIMEOUT = Edit("raft.go", "= 300 * time.Millisecond", "= 500 * time.Millisecond")
+# {who is slow: correct edits that delay each entry, or its acknowledgement, by more than half a scenario's moment}
+SLOW_SENDERS = {
+    "leader": [_LONGER_TIMEOUT, Edit("raft.go", _SENDS, _SENDS + _DELAY.format(""))],
+    "follower": [_LONGER_TIMEOUT, Edit("raft.go", _RECEIVES, _RECEIVES + _DELAY.format("defer "))],
+}
 
 BUGS = (
     Bug(

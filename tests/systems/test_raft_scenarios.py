@@ -9,7 +9,7 @@ import crosswind
 from benchmarks.black_box import store as black_box
 from benchmarks.raft_store.__main__ import build as build_hashicorp
 from benchmarks.raft_store.recorded import RecordedStore
-from benchmarks.scenarios.bugs import BUGS, build
+from benchmarks.scenarios.bugs import BUGS, SLOW_SENDERS, build
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.plan import Plan
@@ -58,9 +58,31 @@ def test_a_class_without_raft_is_told_what_to_add():
 @pytest.mark.usefixtures("go")
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.scenario)
 def test_the_bug_is_found_and_its_twin_passes(bug, tmp_path):
-    of_twin = validities(build(tmp_path / "twin", bug.twin), bug.scenario)
-    assert next((validity for validity in of_twin if validity is not Validity.VACUOUS), None) is Validity.YES
+    assert first_verdict(build(tmp_path / "twin", bug.twin), bug.scenario) is Validity.YES
     assert Validity.NO in validities(build(tmp_path / "broken", [*bug.twin, *bug.edits]), bug.scenario)
+
+
+def first_verdict(system, scenario):
+    """Return the verdict of the first run that is not vacuous."""
+    return next(
+        (validity for validity in validities(system, scenario) if validity is not Validity.VACUOUS), None
+    )
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+@pytest.mark.parametrize("sender", SLOW_SENDERS)
+def test_a_slow_sender_does_not_hide_an_early_acknowledgement(sender, tmp_path):
+    bug = next(bug for bug in BUGS if bug.scenario == "follower-loses-power")
+    broken = build(tmp_path / "broken", [*SLOW_SENDERS[sender], *bug.edits])
+    assert first_verdict(broken, bug.scenario) is Validity.NO
+    assert first_verdict(build(tmp_path / "twin", SLOW_SENDERS[sender]), bug.scenario) is Validity.YES
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+def test_a_winner_that_refuses_for_its_empty_entry_does_not_count(tmp_path):
+    assert next(validities(build(tmp_path / "store", []), "winner-restarts")) is Validity.VACUOUS
 
 
 @pytest.mark.long

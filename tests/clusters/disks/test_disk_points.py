@@ -8,11 +8,12 @@ import sys
 import tempfile
 import uuid
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
 from crosswind.clusters.disks.kinds import MOST_IN_A_DIRECTORY, Kinds, kind_of
-from crosswind.clusters.disks.of_nodes import Disks
+from crosswind.clusters.disks.of_nodes import Disks, HasDisks
 from crosswind.clusters.errors import ClusterError
 from tests.clusters.disks.test_disks import mount
 
@@ -133,6 +134,35 @@ def test_a_held_program_is_let_go_when_the_disk_ends(mounted, tmp_path):
         await asyncio.wait_for(program.wait(), 30)
 
     asyncio.run(hold())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("script", "has_written"), [("echo b >> log; sync log", True), ("sync log", False)])
+def test_a_stalled_sync_tells_whether_it_follows_a_write(script, has_written, mounted, tmp_path):
+    disks = Disks()
+    cluster = SimpleNamespace(disks=disks)
+
+    async def start(script):
+        return await asyncio.create_subprocess_exec(*await disks.command("n", ["sh", "-c", script]))
+
+    async def stall():
+        await disks.mount({"n": tmp_path / "n"})
+        try:
+            program = await start("echo a > log; sync log")
+            await program.wait()
+            await HasDisks.stall_syncs(cluster, "n")
+            assert not await HasDisks.has_stalled_sync(cluster, "n")
+
+            program = await start(script)
+            await disks.reached("n", 30)
+            assert await HasDisks.has_stalled_sync(cluster, "n")
+            assert await HasDisks.wrote_before_stall(cluster, "n") == has_written
+            await HasDisks.resume_syncs(cluster, "n")
+            await program.wait()
+        finally:
+            await disks.unmount()
+
+    asyncio.run(stall())
 
 
 def test_a_misspelt_point_is_refused(disk):
