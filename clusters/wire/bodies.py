@@ -18,7 +18,7 @@ from crosswind._raft_messages import (
     RequestVote,
     RequestVoteReply,
 )
-from crosswind.clusters.wire.decoders.call import Call, Typed
+from crosswind.clusters.wire.decoders.call import Typed
 from crosswind.clusters.wire.mapping import FieldMapping, Unclear
 from crosswind.clusters.wire.match_index import MatchIndices
 from crosswind.clusters.wire.remedy import Remedy
@@ -80,9 +80,9 @@ class Bodies:
     def _entry(self, fields: object, has_schema: bool) -> Entry:
         if not isinstance(fields, dict):
             raise Unclear("an entry has no named fields; convert it to a dict with Raft(translate=…)")
-        mapped = self._mapping.map(Call("", 0, fields, has_schema=has_schema), "Entry")
+        mapped = self._mapping.read("", fields, has_schema=has_schema, kind="Entry")
         assert mapped is not None
-        values = mapped.values
+        _, values = mapped
         # Only the command counts, because other fields, such as `applied`, may differ from node to node.
         content = repr(_canonical(values.get("command")))
         return Entry(

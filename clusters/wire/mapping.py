@@ -58,7 +58,9 @@ class Plan:
             if expected is object:
                 values[name] = [flat[path] for path in paths if flat[path]]
             elif paths:
-                values[name] = _convert(flat[paths[0]], expected, paths[0], name)
+                value = flat[paths[0]]
+                is_plain = type(value) is expected and value not in _UNSIGNED_MINUS_ONE
+                values[name] = value if is_plain else _convert(value, expected, paths[0], name)
             else:
                 values[name] = expected()
         return values
@@ -117,6 +119,13 @@ class FieldMapping:
         types = tuple(map(type, flat.values()))
         plan = self._plan(name, kind, paths, types, call.has_schema, call.is_translated)
         return Mapped(plan, plan.read(flat), flat) if plan else None
+
+    def read(
+        self, name: str, fields: Mapping[str, Any], *, has_schema: bool, kind: str | None = None
+    ) -> tuple[str, dict[str, Any]] | None:
+        """Return only the kind and the values of `map`, for fields that are no call, such as those of an entry."""
+        mapped = self.map(Call(name, 0, fields, has_schema=has_schema), kind)
+        return (mapped.plan.kind, mapped.values) if mapped else None
 
     def has_field(self, call: Call, kind: str, *fields: str) -> bool:
         """Return whether a call has one of these fields of the paper."""
@@ -297,10 +306,11 @@ def _flatten(fields: Mapping[str, Any], depth: int = 0) -> Mapping[str, Any]:
     """Return the fields together with those nested in them, which get paths such as "header.term"."""
     if depth == _MAX_DEPTH:
         return fields
-    flat = dict(fields)
+    flat = fields
     for name, value in fields.items():
         if isinstance(value, dict) and len(value) <= _MAX_NESTED_FIELDS:
-            flat |= {f"{name}.{path}": inner for path, inner in _flatten(value, depth + 1).items()}
+            nested = {f"{name}.{path}": inner for path, inner in _flatten(value, depth + 1).items()}
+            flat = {**flat, **nested}
     return flat
 
 
@@ -312,6 +322,8 @@ def naming_fields(paths: tuple[str, ...]) -> list[str]:
 
 def as_number(value: object) -> int | None:
     """Return the whole number that a value stands for, if any. protobuf's JSON has long numbers as texts."""
+    if type(value) is int and 0 <= value < _UNSIGNED_MINUS_ONE[0]:
+        return value
     is_digits = isinstance(value, str) and re.fullmatch(r"-?[0-9]{1,20}", value)
     is_whole = isinstance(value, float) and value.is_integer()
     if isinstance(value, str | float) and (is_digits or is_whole):

@@ -43,17 +43,19 @@ class MatchIndices:
 
     def _reported_index(self, request: AppendEntries, end: int, mapped: Mapped) -> int:
         paths = mapped.plan.paths.get("match_index") or mapped.plan.unread
-        numbers = {path: number for path in paths if (number := as_number(mapped.fields[path])) is not None}
         if request.entries:
             self._reply_count += 1
-            self._hits.update(
-                (path, number - end) for path, number in numbers.items() if number - end in _OFFSETS
-            )
-
-        indices = [end]
-        for path, number in numbers.items():
+        index = end
+        for path in paths:
+            number = as_number(mapped.fields[path])
+            if number is None:
+                continue
+            if request.entries and number - end in _OFFSETS:
+                self._hits[path, number - end] += 1
+            if number <= index:
+                continue
             offset = max(_OFFSETS, key=lambda offset: self._hits[path, offset])
             # Until some entries were taken, any number may be that index.
             if 2 * self._hits[path, offset] >= self._reply_count:
-                indices.append(number - offset)
-        return max(indices)
+                index = max(index, number - offset)
+        return index

@@ -45,6 +45,8 @@ class Signatures:
 
     def note(self, kind: str, node: str, signature: str) -> None:
         signatures = self._by_kind[kind]
+        if signatures.get(node) == signature:
+            return
         has_changed = signatures.setdefault(node, signature) != signature
         if has_changed or len(set(signatures.values())) < len(signatures):
             self._unsigned_kinds.add(kind)

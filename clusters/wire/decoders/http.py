@@ -45,12 +45,20 @@ class _Reading:
 
     def add(self, piece: h11.Data) -> Iterator[Call]:
         """Yield a call for each object that is now complete. A receiver may act on it before the body has ended."""
+        head = self.call
         data = bytes(piece.data)
         if self._decompressor:
             data = self._decompressor.feed(data)
         for fields in self._objects.feed(data):
             self._is_empty = False
-            yield replace(self.call, fields=fields)
+            yield Call(
+                head.name,
+                head.channel,
+                fields,
+                has_schema=False,
+                is_error=head.is_error,
+                metadata=head.metadata,
+            )
         # A body without a length may never end, so other bytes are reported piece by piece.
         if not self._objects.is_json and (piece.chunk_end or self._ends_with_connection):
             yield from self._other_bytes()
