@@ -349,6 +349,7 @@ MOVED = {
     "harness.search.probe:Finding": "harness.search.probe:SimulatedViolation",
     "reports.findings:Finding": "reports.findings:RunFinding",
     "harness.scripted.order:Step": "harness.scripted.order:RaceStep",
+    "nemesis.raft.scenarios.logs:follower_loses_power": "nemesis.raft.scenarios.syncs:follower_loses_power",
     "reports.findings:Event": "reports.rows:Event",
 }
 # The modules that have lost a name, and the packages that have lost a module.

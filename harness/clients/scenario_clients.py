@@ -69,7 +69,7 @@ class ScenarioClients:
         write = workload.write_of(keys[next(self._write_numbers) % len(keys)], self._rng)
         return await self._ask(node, lambda client: write)
 
-    async def read(self, node: str, on_invoke: Callable[[], None]) -> bool:
+    async def read(self, node: str, on_invoke: Callable[[], None] = lambda: None) -> bool:
         draw_read = self._choose_read()
         if draw_read is None:
             return False

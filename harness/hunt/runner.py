@@ -294,17 +294,19 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
 
 
 def forget_hidden_scenarios(
-    outcome: Outcome, failures: Sequence[Failure], metadata: RunFacts, proven_steps: set[int]
+    outcome: Outcome, failures: Sequence[Failure], metadata: RunFacts, proven_steps: set[int] | None = None
 ) -> None:
     """Take the scenarios that came after a run's first failure for untried, so that they get a healthy cluster.
 
     After one violation of Raft's rules, the logs may be broken, and a second bug cannot be told from its consequences.
 
-    proven_steps: the numbers of the schedule's steps that took effect
+    proven_steps: the numbers of the schedule's steps that took effect; None if all did
     """
     earlier_steps = min((failure.schedule for failure in failures), key=len)
     earlier_faults = {step["nemesis"] for step in earlier_steps}
-    proven_faults = {step["nemesis"] for step in earlier_steps if step["number"] in proven_steps}
+    proven_faults = {
+        step["nemesis"] for step in earlier_steps if proven_steps is None or step["number"] in proven_steps
+    }
     history_names = dict(_fault_names(outcome, metadata))
     scenarios = {name for name, does in metadata.get("declared", {}).items() if does.get("is_scenario")}
 

@@ -306,7 +306,7 @@ class RaftCluster:
 
     def read(self, node: str) -> asyncio.Task[bool]:
         """Ask a node for what the last acknowledged write has changed. The task's result tells whether it answered."""
-        return self._operate(self._clients.read(node, lambda: None))
+        return self._operate(self._clients.read(node))
 
     async def begin_read(self, node: str) -> asyncio.Task[bool]:
         """Do the same as `read`, but wait until a client has invoked the read."""

@@ -75,7 +75,7 @@ class ScenarioClients(Protocol):
     async def write(self, node: str) -> bool:
         """Send a write to a node, and return whether it was acknowledged."""
 
-    async def read(self, node: str, on_invoke: Callable[[], None]) -> bool:
+    async def read(self, node: str, on_invoke: Callable[[], None] = lambda: None) -> bool:
         """Ask a node for what the last acknowledged write has changed, and return whether it answered.
 
         on_invoke: is called when a client begins the read. That never happens without a session or a read operation

@@ -123,7 +123,8 @@ class Recording:
 
     @cached_property
     def reigns(self) -> Reigns:
-        return Reigns((message for message, _ in self.messages), self.gaps, self.numbering)
+        messages = (message for message, _ in self.messages)
+        return Reigns(messages, self.gaps, self.numbering.commit_excess, self.numbering)
 
     @cached_property
     def signs(self) -> dict[str, list[Sign]]:

@@ -12,6 +12,8 @@ from typing import NamedTuple
 from crosswind._raft_messages import AppendEntries, Entry, Gap, InstallSnapshot, Message
 from crosswind.checkers.raft.messages.numbering import Numbering
 
+_AS_IN_THE_PAPER = Numbering()
+
 
 class Sighting(NamedTuple):
     """The term of an entry in a leader's log, and the first message that shows it."""
@@ -52,13 +54,13 @@ class Reign:
     log: dict[int, Sighting] = field(default_factory=dict)
     commits: list[tuple[int, Message]] = field(default_factory=list)
 
-    def add(self, message: Message, numbering: Numbering) -> None:
+    def add(self, message: Message, commit_excess: int, numbering: Numbering = _AS_IN_THE_PAPER) -> None:
         self.requests.append(message)
         for index, term in terms_in(message):
             if index not in self.log and numbering.is_entry(index, term):
                 self.log[index] = Sighting(term, message)
         if isinstance(message.body, AppendEntries):
-            commit_index = message.body.leader_commit - numbering.commit_excess
+            commit_index = message.body.leader_commit - commit_excess
             if commit_index > (self.commits[-1][0] if self.commits else 0):
                 self.commits.append((commit_index, message))
 
@@ -72,7 +74,13 @@ class Reigns:
     sent: {(index, term): the entry}, from all requests
     """
 
-    def __init__(self, messages: Iterable[Message], gaps: Sequence[Gap], numbering: Numbering) -> None:
+    def __init__(
+        self,
+        messages: Iterable[Message],
+        gaps: Sequence[Gap],
+        commit_excess: int,
+        numbering: Numbering = _AS_IN_THE_PAPER,
+    ) -> None:
         self._start_index = numbering.start_index
         self._reigns: dict[tuple[str, int], Reign] = {}
         self.sent: dict[tuple[int, int], Sent] = {}
@@ -91,7 +99,7 @@ class Reigns:
             # After a gap, any leader may have reached the sender.
             is_whole = message.seen_ns < gap_ns
             if body.term == (latest_terms[message.sender] if is_whole else max(latest_terms.values())):
-                reign.add(message, numbering)
+                reign.add(message, commit_excess, numbering)
             for index, entry, previous_term in entries_in(message):
                 if (index, entry.term) not in self.sent:
                     self.sent[index, entry.term] = Sent(entry, previous_term, message)

@@ -13,7 +13,7 @@ from crosswind.nemesis.raft.scenarios.steps import (
     has_entries,
     has_own_entry,
     is_granted,
-    read_without,
+    read_without_leader,
     replace_leader,
     strand_entries,
 )
@@ -88,7 +88,7 @@ async def late_append(raft: RaftCluster) -> None:
 
     raft.isolate(raft.leader)
     await _deliver_in_its_term(raft, "the first request arrives after later ones", old)
-    await read_without(raft, raft.leader)
+    await read_without_leader(raft)
 
 
 async def deposed_append(raft: RaftCluster) -> None:
@@ -181,7 +181,7 @@ async def late_snapshot(raft: RaftCluster) -> None:
     await raft.commit(old.sender)
     raft.isolate(old.sender)
     await _deliver_in_its_term(raft, "the first snapshot arrives after newer entries", old)
-    await read_without(raft, old.sender)
+    await read_without_leader(raft, old.sender)
 
 
 async def _watch_for_reply(raft: RaftCluster, request: Sent, is_later: Callable[[Sent], bool]) -> Sent | None:

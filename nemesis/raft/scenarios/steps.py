@@ -36,11 +36,12 @@ async def replace_leader(raft: RaftCluster) -> Elected:
     return elected
 
 
-async def read_without(raft: RaftCluster, leader: str) -> None:
+async def read_without_leader(raft: RaftCluster, leader: str | None = None) -> None:
     """Let a leader's followers elect one of them, and ask it for the last acknowledged write.
 
     The election shows what their logs have lost. Without it, the leader would repair that unseen.
     """
+    leader = leader or raft.leader
     raft.isolate(leader)
     elected = await raft.elect(*(node for node in raft.nodes if node != leader))
     raft.connect(elected.leader, elected.voter)

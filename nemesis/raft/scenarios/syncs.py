@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import CANDIDACY, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached
-from crosswind.nemesis.raft.scenarios.steps import read_without
+from crosswind.nemesis.raft.scenarios.steps import read_without_leader
 from crosswind.nemesis.raft.traffic import Sent
 
 # A correct follower is silent while its sync waits, so each one costs this many moments. The silence counts only if an
@@ -43,7 +43,7 @@ async def follower_loses_power(raft: RaftCluster) -> None:
 
     await raft.wait_for_clients()
     await raft.start(ack.sender)
-    await read_without(raft, ack.receiver)
+    await read_without_leader(raft, ack.receiver)
 
 
 async def _send_entry_to_stalled_disk(raft: RaftCluster, follower: str) -> None:
