@@ -32,7 +32,8 @@ class Raft:
     proto:         for gRPC: a .proto file beside the class's file, a module that protoc has generated, or a list
     fields:        corrects the mapping: {your field: the paper's field, or None to ignore it}
     calls:         corrects the mapping: {your call: the paper's call, or None to ignore it}. `*` matches any text
-    translate:     gets a call's name and its fields, and returns the paper's fields: a dict, a list of these, or None
+    translate:     gets a call's name and its fields, and returns the paper's fields: a dict, a list of these, or None.
+                   Several functions in a list apply in turn
     operation:     gets an entry's fields, and returns the Client's method and its arguments, or None
     decode:        for another format: reads one message, and returns its fields, or None if it is not Raft's
     in_order:      whether each request on a stream gets one reply, in the order of the requests
@@ -53,4 +54,4 @@ class Raft:
     voters: Sequence[str] | None = None
     fixed_members: bool = True
     duplex: bool = False
-    translate: Translate | None = None
+    translate: Translate | Sequence[Translate] | None = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -14,7 +14,7 @@ from crosswind.clusters.wire.decoders.call import Decoder
 from crosswind.clusters.wire.decoders.detect import AnyFormat
 from crosswind.clusters.wire.decoders.function import ByFunction
 from crosswind.clusters.wire.vocabulary import CALLS, FIELDS
-from crosswind.system.raft import Raft
+from crosswind.system.raft import Raft, Translate
 
 
 @dataclass(frozen=True)
@@ -23,6 +23,7 @@ class Declaration:
 
     ports: {node that speaks Raft: the port on which it does, or None for any}
     roles: {node: its role}
+    translations: the functions of `translate`, in their order
     """
 
     raft: Raft
@@ -30,6 +31,7 @@ class Declaration:
     ports: Mapping[str, int | None]
     new_decoder: Callable[[], Decoder]
     roles: Mapping[str, str] = field(default_factory=dict)
+    translations: Sequence[Translate] = ()
 
     @classmethod
     def of(
@@ -48,7 +50,7 @@ class Declaration:
         _check_corrections("calls", raft.calls, CALLS)
         _check_function("operation", raft.operation, "an entry")
         _check_function("decode", raft.decode, "a stream")
-        _check_function("translate", raft.translate, "a call's name and its fields")
+        translations = _translations_of(raft)
         if raft.duplex and raft.in_order:
             raise ClusterError("Raft: `duplex` pairs no reply with a request; give either it or `in_order`")
 
@@ -63,7 +65,14 @@ class Declaration:
         voters = nodes if raft.voters is None else raft.voters
         if not (isinstance(voters, list | tuple) and voters and all(node in nodes for node in voters)):
             raise ClusterError(f"Raft: voters is {voters!r}; expected a tuple of some of {', '.join(nodes)}")
-        return cls(raft, tuple(dict.fromkeys(voters)), raft_ports, _decoder_factory(raft, owner), roles or {})
+        return cls(
+            raft,
+            tuple(dict.fromkeys(voters)),
+            raft_ports,
+            _decoder_factory(raft, owner),
+            roles or {},
+            translations,
+        )
 
 
 def _check_corrections(argument: str, corrections: object, known: Collection[str]) -> None:
@@ -81,6 +90,16 @@ def _check_corrections(argument: str, corrections: object, known: Collection[str
 def _check_function(argument: str, function: object, takes: str) -> None:
     if function is not None and not callable(function):
         raise ClusterError(f"Raft: {argument} is {function!r:.60}; expected a function that takes {takes}")
+
+
+def _translations_of(raft: Raft) -> list[Translate]:
+    given = raft.translate if isinstance(raft.translate, Sequence) else [raft.translate]
+    functions = [function for function in given if function is not None]
+    if isinstance(raft.translate, str) or not all(map(callable, functions)):
+        raise ClusterError(
+            f"Raft: translate is {raft.translate!r:.60}; expected a function that takes a call's name and its fields"
+        )
+    return functions
 
 
 def _decoder_factory(raft: Raft, owner: type) -> Callable[[], Decoder]:

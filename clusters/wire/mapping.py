@@ -89,6 +89,7 @@ class FieldMapping:
         # {(the paper's call, the system's): {the paper's field: the system's}}
         self._used: dict[tuple[str, str], dict[str, list[str]]] = {}
         self._other_calls: dict[str, str] = {}
+        self._ambiguities: dict[str, str] = {}  # by the paper's call
         self._unread_entry_fields: dict[str, type] = {}
         self.membership_call = ""
         self.unknown_call: str | None = None
@@ -107,7 +108,7 @@ class FieldMapping:
         kind: the kind of the message, if that is known already
         """
         kind = call.kind or kind
-        flat = call.fields if kind == "Entry" else _flatten(call.fields)
+        flat = _with_header(call.fields) if kind == "Entry" else _flatten(call.fields)
         if QUERY in call.metadata and self._has_term(call.metadata[QUERY]):
             flat = {**call.metadata[QUERY], **flat}
         paths = tuple(flat)
@@ -209,7 +210,9 @@ class FieldMapping:
             self._note_other_call(name, shape)
             return None
 
-        names = Names(self._raft, (name, kind), shape, is_translated=is_translated)
+        # A pre-vote has the fields of a vote.
+        scopes = (name, kind, kind.replace("PreVote", "RequestVote"))
+        names = Names(self._raft, scopes, shape, is_translated=is_translated)
         if kind in OUTCOMES and not names.shape:
             return None
         found = {ours: names.find(kind, ours) for ours in FIELDS[kind]}
@@ -237,7 +240,7 @@ class FieldMapping:
         if vocabulary.MEMBERSHIP.search(plain(name)):
             self.membership_call = self.membership_call or name
         types = list(shape.values())
-        may_hold_numbers = types.count(int) >= _MIN_NUMBERS or bytes in types or dict in types
+        may_hold_numbers = types.count(int) >= _MIN_NUMBERS or not {bytes, dict, list}.isdisjoint(types)
         if self.unknown_call is None and (may_hold_numbers or "vote" in plain(name)):
             self.unknown_call = name
 
@@ -257,9 +260,12 @@ class FieldMapping:
         for ours, paths in plan.paths.items():
             if len(paths) > 1 and FIELDS[plan.kind][ours].type is not object:
                 remedy = Remedy(fields={f"{plan.kind}.{vocabulary.closest(ours, paths)}": ours})
-                raise Unclear(
+                self._ambiguities[plan.kind] = (
                     f"in {shown}, both {paths[0]} and {paths[1]} may be {ours}; name the right one, as in {remedy}"
                 )
+            # In a message that leaves out one of the two fields, the other is no more certain.
+            if plan.kind in self._ambiguities:
+                raise Unclear(self._ambiguities[plan.kind])
             # Only the first piece of a snapshot may say what it covers.
             is_needed = ours == "term" or (plan.kind == "InstallSnapshot" and not earlier_paths.get(ours))
             numbers = [path for path in plan.unread if shape[path] is int]
@@ -281,10 +287,11 @@ def _recognise(name: str, names: Names) -> str | None:
         return None
     if kind := recognise(name, names):
         return kind
+    likely_kind = "AppendEntries" if list in names.shape.values() else None
     raise Unclear(
-        f"it is unclear which call {_show(name, names.shape)} is; write {Remedy(calls={name: None})} to ignore it,"
-        f" or in place of None one of {', '.join(vocabulary.CALLS)}; if it carries several of these, tell them"
-        " apart with Raft(translate=…)"
+        f"it is unclear which call {_show(name, names.shape)} is; say so, as in {Remedy(calls={name: likely_kind})},"
+        f" with None if it is not Raft's, or else one of {', '.join(vocabulary.CALLS)}; if it carries several of these,"
+        " tell them apart with Raft(translate=…)"
     )
 
 
@@ -312,6 +319,15 @@ def _flatten(fields: Mapping[str, Any], depth: int = 0) -> Mapping[str, Any]:
             nested = {f"{name}.{path}": inner for path, inner in _flatten(value, depth + 1).items()}
             flat = {**flat, **nested}
     return flat
+
+
+def _with_header(entry: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return an entry's fields, with those in a header such as `log_id`. Its command may hold any names."""
+    for name, value in entry.items():
+        if isinstance(value, dict) and vocabulary.ENTRY_HEADER.fullmatch(plain(str(name))):
+            others = {other: entry[other] for other in entry if other != name}
+            return others | {f"{name}.{inner}": value[inner] for inner in value}
+    return entry
 
 
 @lru_cache(maxsize=1024)

@@ -45,7 +45,9 @@ class Names:
                 return [ours] if ours in matches else []
             corrected = [path for path in matches if self._correction_key(path)]
             if corrected or self._is_named_for(kind, ours):
-                matches = corrected
+                # A correction for this call wins over one for all calls.
+                scoped = [path for path in corrected if not path.endswith(self._correction_key(path) or "")]
+                matches = scoped or corrected
         if ours == OUTCOMES.get(kind):
             # In {"ok": true, "result": {"term": 2, "success": false}}, Raft's reply is the part with the term.
             parents = set(map(_parent, self.find(kind, "term")))

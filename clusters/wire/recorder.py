@@ -14,6 +14,7 @@ from crosswind._raft_messages import MESSAGES_FILE, Line, encode_line
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.wire.declaration import Declaration
 from crosswind.clusters.wire.interception import Interception, Parcel
+from crosswind.clusters.wire.remedy import Remedy
 from crosswind.clusters.wire.transcript import Transcript
 
 _FILE = Path(MESSAGES_FILE).name
@@ -105,6 +106,11 @@ class RaftRecorder:
             return
         if reason := self.transcript.obstacle() or self.transcript.misfit():
             raise ClusterError(f"Raft: {reason}")
+        if field := self.transcript.mapping.unread_field:
+            remedy = Remedy(fields={f"Entry.{field}": "command"})
+            raise ClusterError(
+                f'Raft: no entry has a known command; write {remedy}, or None in place of "command"'
+            )
         if self.transcript.message_count and not self.transcript.has_seen_leader():
             raise ClusterError(
                 f"Raft: operations succeed, but no call is read as AppendEntries; {self.summary()}"

@@ -12,14 +12,16 @@ PLACEHOLDER = "YOUR_EXPRESSION"
 
 @dataclass(frozen=True)
 class Remedy:
-    """Arguments to add to a class's `raft`. Its text is valid Python, apart from the ellipsis.
+    """Arguments to add to a class's `raft`. In its text, an ellipsis stands for what is there already.
 
     computed: for `translate`: {a condition on `call` and `fields`: {the paper's field: an expression for it}}
+    keeps_translate: whether the class has a `translate`, after which this one must apply
     """
 
     fields: Mapping[str, str | None] = field(default_factory=dict)
     calls: Mapping[str, str | None] = field(default_factory=dict)
     computed: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    keeps_translate: bool = False
 
     @classmethod
     def join(cls, remedies: Iterable[Remedy]) -> Remedy:
@@ -45,7 +47,10 @@ class Remedy:
                 f"fields | {_dict_of(expressions)} if {condition} else"
                 for condition, expressions in self.computed.items()
             ]
-            arguments.append(f"translate=lambda call, fields: {' '.join(branches)} fields")
+            function = f"lambda call, fields: {' '.join(branches)} fields"
+            arguments.append(
+                f"translate=[…, {function}]" if self.keeps_translate else f"translate={function}"
+            )
         return f"Raft({', '.join(arguments)})"
 
 

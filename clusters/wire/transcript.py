@@ -234,12 +234,12 @@ class Transcript:
             self.interception.note_closed(connection.number)
 
     def _translate(self, connection: _Connection, is_reply: bool, time_ns: int, call: Call) -> list[Call]:
-        translate = self._declaration.raft.translate
+        functions = self._declaration.translations
         lacks_definition = bool(call.problem) and not call.metadata
-        if translate is None or lacks_definition or self.mapping.ignores(call.name):
+        if not functions or lacks_definition or self.mapping.ignores(call.name):
             return [call]
         try:
-            if messages := translated(translate, is_reply, call):
+            if messages := translated(functions, is_reply, call):
                 return messages
         except Unclear as error:
             self._note_unreadable(connection, time_ns, error)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -20,8 +20,15 @@ def name_of(call: Call, is_reply: bool) -> str:
     return f"{call.name}Reply" if is_reply else call.name
 
 
-def translated(translate: Translate, is_reply: bool, call: Call) -> list[Call]:
-    """Return the messages that the function finds in a call. Raises Unclear."""
+def translated(functions: Sequence[Translate], is_reply: bool, call: Call) -> list[Call]:
+    """Return the messages in a call. Each function gets each message of the one before it. Raises Unclear."""
+    calls = [call]
+    for translate in functions:
+        calls = [message for earlier in calls for message in _apply(translate, is_reply, earlier)]
+    return calls
+
+
+def _apply(translate: Translate, is_reply: bool, call: Call) -> list[Call]:
     name = name_of(call, is_reply)
     fields = {**call.fields, **call.metadata}
     try:
@@ -48,7 +55,7 @@ def translated(translate: Translate, is_reply: bool, call: Call) -> list[Call]:
 
 def _with_fields(call: Call, message: Mapping[str, Any]) -> Call:
     fields = {name: value for name, value in message.items() if name not in call.metadata}
-    kind = None
+    kind = call.kind
     if fields.get(_KIND) in CALLS:
         kind = fields.pop(_KIND)
     elif _KIND in fields and _KIND not in call.fields:

@@ -75,8 +75,8 @@ FIELDS: dict[str, dict[str, Field]] = {
     "Heartbeat": _REQUEST | {"leader_commit": _COMMIT._replace(is_required=False)},
     "InstallSnapshot": _REQUEST
     | {
-        "last_included_index": Field(int, "last(included?|log|snapshot)?index|snapshotindex"),
-        "last_included_term": Field(int, "last(included?|log|snapshot)?term|snapshotterm"),
+        "last_included_index": Field(int, "last(included?|log|snapshot)?index|snap(shot)?(last)?index"),
+        "last_included_term": Field(int, "last(included?|log|snapshot)?term|snap(shot)?(last)?term"),
     },
     "InstallSnapshotReply": {"term": _REPLY_TERM, "success": _SUCCESS._replace(is_required=False)},
     "Entry": {
@@ -101,6 +101,8 @@ OUTCOMES = {
 NAMING_FIELD = re.compile("(msg|message|rpc|vote)?(type|kind|method)|rpc")
 # A nested field whose parent is part of its name, as in {"prevLog": {"index": 7, "term": 2}}.
 POSITION = re.compile("(prev(log)?|last(log|entry|included))(index|term)")
+# A field of an entry that holds its index and its term.
+ENTRY_HEADER = re.compile("(log|entry)?(id|header|meta(data)?|position)")
 # Words in the name of a reply that is a call of its own.
 REPLY_WORD = re.compile(r".*(reply|resp|result).*|res|n?ack|reject(ed)?|denied|granted")
 # Calls that may have a term, but neither elect nor replicate.

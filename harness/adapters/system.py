@@ -6,6 +6,7 @@ import contextlib
 import copy
 import itertools
 import sys
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -59,6 +60,7 @@ from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import AT_CLIENTS, Nemesis, Step
 from crosswind.nemesis.operator.maintenance import Maintenance, in_background
 from crosswind.nemesis.operator.upgrade import Upgrade
+from crosswind.nemesis.raft.cluster import VOTERS
 from crosswind.nemesis.targets import aimed_at
 from crosswind.reports.secrets import learn
 from crosswind.system import SYSTEMS
@@ -332,7 +334,10 @@ class UserSystem(System[Described]):
                 option,
                 "a scenario must hold messages back, so it needs local processes; give the class `start`",
             )
-        check_voters(scenarios, len(raft.voters))
+        # Only the messages show which roles vote. If one role may be all voters, the scenario checks their number.
+        role_sizes = Counter(raft.roles.get(node) for node in raft.voters).values()
+        if raft.raft.voters is not None or VOTERS not in role_sizes:
+            check_voters(scenarios, len(raft.voters))
 
     def _check_faults_supported(self, plan: Plan) -> None:
         """Raise PlanError for a built-in fault that the system does not support on the plan's network."""

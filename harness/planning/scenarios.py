@@ -9,7 +9,8 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.harness.errors import PlanError
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import Nemesis
-from crosswind.nemesis.raft.fault import VOTERS, Scenarios
+from crosswind.nemesis.raft.cluster import VOTERS
+from crosswind.nemesis.raft.fault import Scenarios
 from crosswind.nemesis.raft.scenario import Crash
 
 

@@ -18,6 +18,8 @@ Where = Callable[[Sent], object] | None
 CANDIDACY: tuple[Kind, ...] = ("pre-vote", "vote")
 BALLOTS: tuple[Kind, ...] = ("pre-vote-reply", "vote-reply")
 REPLICATION: tuple[Kind, ...] = ("append", "append-reply", "snapshot", "snapshot-reply")
+# Scenarios give each voter a part, so they need exactly this many.
+VOTERS = 3
 # A "moment" is this share of a step's timeout. It is long enough for a node to react to a message, and about as long as
 # the shortest election timeout.
 MOMENT_SHARE = 0.1
@@ -335,6 +337,7 @@ class RaftCluster:
 
     async def begin(self, pick: float) -> None:
         """Take over the links and the clients, and wait until all logs are equal. pick: orders the followers"""
+        self.require(f"exactly {VOTERS} nodes vote", len(self.nodes) == VOTERS, is_chance=False)
         is_any_down = any(map(self._outages.is_down, self.nodes))
         self.require("all nodes have started again after earlier faults", not is_any_down, is_chance=False)
 
@@ -348,6 +351,12 @@ class RaftCluster:
 
         await self.commit(self.leader)
         self.last_index = max(append.last_index or 0 for append in self.sent("append", sender=self.leader))
+        acks = self.sent("append-reply", where=lambda reply: reply.body.success)
+        self.require(
+            "a reply says which entries it acknowledges; name its match_index in Raft(fields=…)",
+            not acks or any(ack.last_index is not None for ack in acks),
+            is_chance=False,
+        )
         for follower in self.followers:
             await self.expect(
                 f"{follower} has the leader's log",

@@ -15,7 +15,7 @@ from crosswind.nemesis.does import About, Does, Harm
 from crosswind.nemesis.evidence import never_injected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Facts, Range, Serves, Setting, Step
-from crosswind.nemesis.raft.cluster import RaftCluster, Reached
+from crosswind.nemesis.raft.cluster import VOTERS, RaftCluster, Reached
 from crosswind.nemesis.raft.outages import Outages
 from crosswind.nemesis.raft.ports import CanSteerRaft
 from crosswind.nemesis.raft.scenario import Crash, NotReached, Scenario
@@ -23,8 +23,6 @@ from crosswind.nemesis.raft.scenarios import SCENARIOS
 from crosswind.nemesis.states import serving
 
 NAME = "raft"
-# Scenarios give each voter a part, so they need exactly this many.
-VOTERS = 3
 FIRST_S = 0.8
 # A schedule begins a scenario this often. One that takes longer postpones the others.
 INTERVAL_S = 2.0

@@ -56,6 +56,26 @@ def test_a_class_without_raft_is_told_what_to_add():
         Plan("set", ("raft",), 1, system=word_of(Quorum))
 
 
+class WithWorkers(crosswind.System):
+    roles = {
+        "voter": crosswind.Program("true", port=7000, count=3),
+        "worker": crosswind.Program("true", count=2),
+    }
+    failover_s = 1
+    raft = crosswind.Raft()
+    Client = Quorum.Client
+
+
+class WithVotingWorker(WithWorkers):
+    raft = crosswind.Raft(voters=("voter-1", "voter-2", "voter-3", "worker-1"))
+
+
+def test_workers_keep_no_scenario_from_being_planned_unless_they_vote():
+    assert Plan("set", ("raft-late-vote",), 1, system=word_of(WithWorkers)).nodes == 5
+    with pytest.raises(PlanError, match="exactly 3 voters"):
+        Plan("set", ("raft-late-vote",), 1, system=word_of(WithVotingWorker))
+
+
 @pytest.mark.long
 @pytest.mark.usefixtures("go")
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.scenario)

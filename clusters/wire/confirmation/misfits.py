@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from crosswind.clusters.wire.confirmation import kinds, outcomes, positions, pre_votes
 from crosswind.clusters.wire.confirmation.samples import Samples, has_occurred
 from crosswind.clusters.wire.remedy import Remedy
@@ -29,8 +31,9 @@ def describe_misfits(samples: Samples, raft: Raft) -> str | None:
             continue
         reasons = "; ".join(misfit.reason for misfit in misfits)
         remedy = Remedy.join(misfit.remedy for misfit in misfits)
-        verb = "do this at the end of your `translate`:" if raft.translate and remedy.computed else "write"
-        return f"{reasons}. If it agrees with your code, {verb} {remedy}"
+        if raft.translate:
+            remedy = replace(remedy, keeps_translate=True)
+        return f"{reasons}. If it agrees with your code, write {remedy}"
     return None
 
 

@@ -22,7 +22,7 @@ from crosswind.clusters.wire.confirmation.samples import (
 from crosswind.clusters.wire.decoders.call import STATUS
 from crosswind.clusters.wire.mapping import naming_fields
 from crosswind.clusters.wire.remedy import PLACEHOLDER, Remedy, literal, lookup
-from crosswind.clusters.wire.vocabulary import HINTS, OUTCOMES, plain
+from crosswind.clusters.wire.vocabulary import HINTS, OUTCOMES, plain, words
 
 # An outcome is a flag or a small enum. A field with more values is an index or an id.
 _MAX_OUTCOME_VALUES = 6
@@ -174,7 +174,9 @@ def _may_be_outcome(reading: _Reading, replies: Sequence[Sample]) -> bool:
         return True
     if _is_flag(reading.path, replies):
         return True
-    is_in_name = any(reading.value in reply.plan.name.split() for reply in replies)
+    # A call's name may be its outcome, as in "vote_granted" and "vote_denied".
+    name_words = set(words(str(reading.value))) - {"vote"} if naming_fields((reading.path,)) else set()
+    is_in_name = any(map(_sounds_like_outcome, name_words))
     return (reading.path == STATUS or is_in_name) and len(reading.accepted(replies)) < len(replies)
 
 
@@ -204,8 +206,8 @@ def _remedy(reading: _Reading, replies: Sequence[Sample]) -> Remedy:
     if value is not None and all(reading.path in reply.fields for reply in replies):
         # The system writes its zeros. So a reply without the field is something else, such as an error.
         expression = f"{lookup(reading.path)} {'is' if isinstance(value, bool) else '=='} {literal(value)}"
-    if words := _words_for_yes(reading.path, replies):
-        expression = f"{lookup(reading.path)} in [{', '.join(map(literal, words))}]"
+    if answers := _words_for_yes(reading.path, replies):
+        expression = f"{lookup(reading.path)} in [{', '.join(map(literal, answers))}]"
     return Remedy(computed={selects(replies): {outcome: expression}})
 
 
@@ -216,9 +218,9 @@ def _words_for_yes(path: str, replies: Sequence[Sample]) -> list[object]:
     for reply in replies:
         if isinstance(reply.request, AppendEntries) and isinstance(reply.fields.get(path), str):
             answers[bool(reply.request.entries)][reply.fields[path]] += 1
-    words = [word for counts in answers.values() for word, _ in counts.most_common(1)]
-    are_apart = len(words) == 2 and words[0] not in answers[True] and words[1] not in answers[False]
-    return words if are_apart else []
+    usual = [word for counts in answers.values() for word, _ in counts.most_common(1)]
+    are_apart = len(usual) == 2 and usual[0] not in answers[True] and usual[1] not in answers[False]
+    return usual if are_apart else []
 
 
 def _has_same_shape(replies: Sequence[Sample]) -> str | None:

@@ -104,10 +104,20 @@ def _markers(samples: Sequence[Sample]) -> list[str]:
     markers = []
     for path in unread_paths(samples):
         values = {sample.fields.get(path) or None for sample in samples}
-        are_plain = not any(isinstance(value, type) for value in values)
-        if are_plain and len(values) <= _MAX_MARKER_VALUES and varies_on_a_link(path, samples):
+        if (
+            all(map(_may_be_marker, values))
+            and len(values) <= _MAX_MARKER_VALUES
+            and varies_on_a_link(path, samples)
+        ):
             markers.append(path)
     return markers
+
+
+def _may_be_marker(value: object) -> bool:
+    """Return whether a value is a word, a flag or a small number. In a few requests, even a time has few values."""
+    if isinstance(value, str):
+        return sum(map(str.isdigit, value)) <= 2
+    return value is None or (isinstance(value, int) and abs(value) < 1000)
 
 
 def _remedy(

@@ -8,7 +8,7 @@ from dataclasses import replace
 def remedies_in(text):
     """Yield the arguments of each `Raft(…, …)` in a message."""
     for start in re.finditer(r"Raft\(…, ", text):
-        rest = text[start.end() :]
+        rest = text[start.end() :].replace("[…, ", "[..., ")
         for end in re.finditer(r"\)", rest):
             with contextlib.suppress(SyntaxError):
                 yield eval(f"dict({rest[: end.end()]}", {})
@@ -22,11 +22,7 @@ def follow(raft, text, choice=0):
         arguments["fields"] = raft.fields | arguments["fields"]
     if "calls" in arguments:
         arguments["calls"] = raft.calls | arguments["calls"]
-    if raft.translate and (then := arguments.get("translate")):
-
-        def translate(call, fields):
-            result = raft.translate(call, fields)
-            return result and then(call, result)
-
-        arguments["translate"] = translate
+    if isinstance(arguments.get("translate"), list):
+        earlier = raft.translate if isinstance(raft.translate, list) else [raft.translate]
+        arguments["translate"] = earlier + arguments["translate"][1:]
     return replace(raft, **arguments)

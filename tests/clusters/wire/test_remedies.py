@@ -165,6 +165,24 @@ def fetching_snapshots(path, request, reply):
     return post(path, request, reply), snapshot if path == "/append" else []
 
 
+def with_headers(path, request, reply):
+    request["header"] = {"epoch": request.pop("term")}
+    if path == "/append":
+        request["base"] = {"epoch": request.pop("prevLogTerm")}
+        request["entries"][0]["log_id"] = {"epoch": request["entries"][0].pop("term")}
+    return post(path, request, reply)
+
+
+def bundled_without_yes(path, request, reply):
+    number = 0 if path == "/vote" else 2
+    reply = {"type": number + 1, "term": reply["term"], **({} if reply["success"] else {"reject": True})}
+    return tuple(post("/raft", {"batch": [message]}, {}) for message in (request | {"type": number}, reply))
+
+
+def unbundle(call, fields):
+    return [message | {"call": KINDS[message["type"]]} for message in fields.get("batch", [])]
+
+
 PATH_ENDS = count()
 REJECT = replying({"reject": False}, {"reject": True})
 ENUM = replying({"status": "SUCCESS"}, {"status": "STALE"})
@@ -204,6 +222,14 @@ WITH_A_LINE = {
     "reply-like-a-request": (Raft(), acks_by_name, [0, 0]),
     "batches": (Raft(), in_batches, [0]),
     "term": (Raft(), renaming(term="epoch"), [0]),
+    "terms-in-headers": (Raft(), with_headers, [0, 0, 0]),
+    "after-a-translation": (Raft(translate=unbundle), bundled_without_yes, [0]),
+    "command": (Raft(), renaming(command="msg"), [0]),
+    "append-with-other-names": (
+        Raft(),
+        renaming(append="log", prevLogIndex="prefixLen", prevLogTerm="prefixTerm", entries="suffix"),
+        [0, 0, 0],
+    ),
     "two-terms": (Raft(), adding(currentTerm=0), [0, 0]),
     "claim": (Raft(), renaming(lastLogIndex="tip"), [0]),
     "positions": (Raft(), SWAPPED, [0]),
@@ -426,6 +452,12 @@ WITH_ADVICE = {
         post,
         'calls={"/vote": "RequestVote"}',
         Raft(calls={"/vote": "RequestVote"}),
+    ),
+    "list": (
+        Raft(),
+        lambda path, request, reply: post("/raft", {"batch": [request]}, {"batch": [reply]}),
+        "unpack it",
+        Raft(translate=lambda call, fields: fields["batch"]),
     ),
     "format": (Raft(), in_lines, "read it with Raft(decode=…)", Raft(decode=json_line)),
     "framing": (
