@@ -9,7 +9,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from msgspec.structs import replace
+from msgspec import structs
 
 from crosswind._raft_messages import (
     MESSAGES_FILE,
@@ -207,7 +207,7 @@ def _without_wrong_boots(messages: list[Message]) -> list[Message]:
     if not wrong:
         return messages
     return [
-        replace(message, sender_boot=0) if (message.sender, message.connection) in wrong else message
+        structs.replace(message, sender_boot=0) if (message.sender, message.connection) in wrong else message
         for message in messages
     ]
 

@@ -47,7 +47,12 @@ def misread_outcomes(samples: Samples) -> Iterator[Misfit]:
         outcome = OUTCOMES[kind]
         replies = samples.of_kind(kind)
         if not replies:
-            if requests := samples.of_kind(request_kind):
+            requests = samples.of_kind(request_kind)
+            # A leader needs votes. But until it commits something, its followers may really have been silent.
+            commits = {
+                body.leader_commit for request in requests if isinstance(body := request.body, AppendEntries)
+            }
+            if requests and (request_kind == "RequestVote" or len(commits) > 1):
                 yield _without_replies(requests, kind)
         elif not has_occurred(outcome, replies):
             yield _without_outcome(samples, kind)

@@ -28,8 +28,12 @@ def unmarked_requests(samples: Samples) -> Iterator[Misfit]:
         return
     requests = samples.of_kind("RequestVote")
     markers = _markers(requests)
-    # A pair within one term comes first. One across two terms could also be a lost election and the next pre-vote.
-    for first, second in sorted(_repeated_requests(samples), key=lambda pair: pair[1].term - pair[0].term):
+
+    def differs_from_first(request: Sample) -> bool:
+        return _remedy(requests[0], request, markers, [request], "PreVote") is not None
+
+    # A pre-vote that was delayed can also follow its vote. But a run's first request is a pre-vote, if any is.
+    for first, second in sorted(_repeated_requests(samples), key=lambda pair: differs_from_first(pair[0])):
         if remedy := _remedy(first, second, markers, requests, "PreVote"):
             yield Misfit(
                 f"{first.sender} asked {first.receiver} again after a granted {show([first])}, so that seems to be"
