@@ -28,15 +28,17 @@ def unmarked_requests(samples: Samples) -> Iterator[Misfit]:
         return
     requests = samples.of_kind("RequestVote")
     markers = _markers(requests)
-
-    def differs_from_first(request: Sample) -> bool:
-        return _remedy(requests[0], request, markers, [request], "PreVote") is not None
-
-    # A pre-vote that was delayed can also follow its vote. But a run's first request is a pre-vote, if any is.
-    for first, second in sorted(_repeated_requests(samples), key=lambda pair: differs_from_first(pair[0])):
-        if remedy := _remedy(first, second, markers, requests, "PreVote"):
+    for earlier, later in _repeated_requests(samples):
+        # On one link, a vote may overtake its pre-vote. But a candidate's first request in a term cannot be a vote.
+        first = next(
+            request
+            for request in requests
+            if (request.sender, request.term) == (earlier.sender, earlier.term)
+        )
+        remedies = (_remedy(first, other, markers, requests, "PreVote") for other in (later, earlier))
+        if remedy := next(filter(None, remedies), None):
             yield Misfit(
-                f"{first.sender} asked {first.receiver} again after a granted {show([first])}, so that seems to be"
+                f"{first.sender} asked {later.receiver} again after a granted {show([first])}, so that seems to be"
                 " a pre-vote (if not, map the field that differs to None)",
                 remedy,
             )

@@ -168,7 +168,8 @@ def main(first, end):
         except AssertionError as error:
             outcomes["wrong"] += 1
             print(f"seed {seed}: {draw_transport(seed).dialect}\n  {error}", flush=True)
-    print(dict(sorted(outcomes.items())))
+        if (seed + 1) % 200 == 0 or seed + 1 == int(end):
+            print(f"up to seed {seed}: {dict(sorted(outcomes.items()))}", flush=True)
 
 
 if __name__ == "__main__":
