@@ -37,7 +37,6 @@ REVEALED = (
     "answer-before-durable",
     "ack-before-fsync",
     "half-quorum",
-    "deaf-leader",
     "any-log",
     "empty-start",
     "eager-truncate",

@@ -29,7 +29,7 @@ from crosswind.clusters.orchestrator.simulation import raft_links
 from crosswind.harness import simulation
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Trial
-from crosswind.system.orchestrator.mutants import MUTANTS
+from crosswind.system.orchestrator.mutants import MUTANTS, planted
 from crosswind.system.orchestrator.raft import messages as raft
 from crosswind.system.orchestrator.raft.node import RaftNode
 
@@ -149,7 +149,13 @@ def simulate(rng, seed, mutant):
     tuning = replace(simulation.tuning(plan, steps), inside=False, workers=False)
     cluster = simulation.cluster_of(plan, clock, tuning, keeps_events=False)
     wiretap = Wiretap(cluster)
-    with wiretap.listening(), contextlib.suppress(StormError):
+    # The mutant comes first. Otherwise it could replace the method at which the wiretap listens, and lose messages.
+    with (
+        planted(mutant),
+        patch.object(simulation, "planted", contextlib.nullcontext),
+        wiretap.listening(),
+        contextlib.suppress(StormError),
+    ):
         simulation.run_in_simulator(trial, cluster, None)
     return trial, wiretap
 
