@@ -24,7 +24,8 @@ from crosswind.harness.search.short_sweep import ShortSweep
 from crosswind.harness.search.sweep import Campaign
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Aimed
-from crosswind.nemesis.raft.fault import QUICK_SCENARIOS, VOTERS
+from crosswind.nemesis.raft.cluster import VOTERS
+from crosswind.nemesis.raft.fault import QUICK_SCENARIOS
 from crosswind.system.orchestrator.mutants import resolve
 
 # {a field of Plan: the value that the user has given}. These values override those of the matrix.
