@@ -56,7 +56,10 @@ class Remedy:
 
 def without_replies(call: str) -> str:
     """Return the line that ignores the replies to a call, for a system in which they are only receipts."""
-    return f"Raft(…, translate=lambda call, fields: None if call == {literal(f'{call}Reply')} else fields)"
+    condition = f"call == {literal(f'{call}Reply')}"
+    if call.startswith("/"):  # A path of its own may have that name too.
+        condition += ' and ":status" in fields'
+    return f"Raft(…, translate=lambda call, fields: None if {condition} else fields)"
 
 
 def literal(value: object) -> str:

@@ -161,6 +161,9 @@ def selects(samples: Sequence[Sample]) -> str:
         }
         if len(envelopes) == 1 and (envelope := envelopes.pop()):
             conditions.append(lookup(envelope))
+        elif first.call.endswith("Reply") and "term" in first.plan.paths:
+            # The call VoteReply has the same name as the receipt for the call Vote, but that has no term.
+            conditions.append(lookup(first.plan.paths["term"][0]))
     return " and ".join(conditions)
 
 

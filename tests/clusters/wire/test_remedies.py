@@ -140,6 +140,11 @@ def acks_by_name(path, request, reply):
     )
 
 
+def to_reply_paths(path, request, reply):
+    reply = {"term": reply["term"], "reject": not reply["success"]}
+    return post(path, request, {}), post(f"{path}Reply", reply, {})
+
+
 def by_status_alone(path, request, reply):
     return raw(path, json.dumps(request).encode(), status=200 if reply["success"] else 409)
 
@@ -220,6 +225,7 @@ WITH_A_LINE = {
     "receipt": (Raft(), one_way(b'{"ok": true}'), [1]),
     "receipt-as-text": (Raft(), one_way(b"OK"), [0]),
     "reply-like-a-request": (Raft(), acks_by_name, [0, 0]),
+    "reply-named-like-a-receipt": (Raft(), to_reply_paths, [0]),
     "batches": (Raft(), in_batches, [0]),
     "term": (Raft(), renaming(term="epoch"), [0]),
     "terms-in-headers": (Raft(), with_headers, [0, 0, 0]),
