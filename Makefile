@@ -86,9 +86,8 @@ bench-jobs: setup ## measure MapReduce jobs beside Dask, at 2 GB, under faults a
 bench-long-life: setup ## measure how a node starts after 25 million writes (half an hour)
 	$(BIN)/python -m benchmarks.long_life $(BENCH)
 
-# Some tests wait, so there is one more process than cores.
 test: setup ## run the quick tests: a minute, no Docker, browser or compiler
-	$(BIN)/pytest -n $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+	$(BIN)/pytest
 
 SLOW := -m "(slow or browser or systems) and not docker and not long"
 

@@ -3,6 +3,7 @@
 import os
 import signal
 from collections.abc import Generator
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -38,15 +39,21 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.timeout(share * limit_s))
 
 
+@cache
+def is_in(path: Path, folder: str) -> bool:
+    """Return whether a file is in one of our folders. Thousands of tests ask, and pathlib is slow."""
+    return path.is_relative_to(ROOT / folder)
+
+
 def time_limit_s(item: pytest.Item) -> int | None:
     """Return the limit of one of our tests. Crosswind's runs and a user's own tests take as long as the user asks."""
-    is_example = item.path.is_relative_to(ROOT / "examples")
-    is_ours = is_example or item.path.is_relative_to(ROOT / "tests")
+    is_example = is_in(item.path, "examples")
+    is_ours = is_example or is_in(item.path, "tests")
     if not is_ours or not isinstance(item, pytest.Function):
         return None
 
     markers = {marker.name for marker in item.iter_markers()}
-    if "long" in markers or item.path.is_relative_to(ROOT / "tests/findings"):
+    if "long" in markers or is_in(item.path, "tests/findings"):
         return LONG_LIMIT_S
     if is_example or markers & SLOW_MARKERS:
         return SLOW_LIMIT_S

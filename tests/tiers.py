@@ -6,6 +6,7 @@
 import os
 import subprocess
 from collections.abc import Collection, Generator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -44,6 +45,7 @@ def tier_of(path: Path, marks: Collection[str]) -> str | None:
     return next((tier for mark, tier in TIERS_BY_MARK.items() if mark in marks), area_of(path))
 
 
+@cache
 def area_of(path: Path) -> str | None:
     folder = path.parent.relative_to(TESTS)
     if folder.is_relative_to("releases"):
@@ -64,6 +66,7 @@ def _is_ours(item: pytest.Item) -> bool:
     return isinstance(item, pytest.Function) and _is_test_file(item.path)
 
 
+@cache
 def _is_test_file(path: Path) -> bool:
     return path.is_relative_to(TESTS) and path.match("test_*.py")
 

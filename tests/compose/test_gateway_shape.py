@@ -154,6 +154,7 @@ def test_the_base_jitters_too() -> None:
     assert {delay_ns - BASE_NS for delay_ns in apart} == set(range(-5, 6))
 
 
+@pytest.mark.slow
 @unhurried
 @given(hows)
 def test_only_reorder_reorders(how: dict[str, float]) -> None:

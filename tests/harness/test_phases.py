@@ -165,6 +165,7 @@ async def _fails(self: Any) -> None:
     raise OSError("no room")
 
 
+@pytest.mark.slow
 def test_no_violation_earns_a_repeat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     slow = Verdict("recovery", Validity.UNKNOWN, "slow", evidence={"host_too_slow": True})
     vacuous = Verdict("workers", Validity.VACUOUS, "none", evidence={"host_too_slow": True})

@@ -76,6 +76,7 @@ def test_the_function_run_refuses_it_too(env_file):
         crosswind.run("orchestrator", workload="append", nemesis="none", cluster="simulator")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "field", "value"),
     [

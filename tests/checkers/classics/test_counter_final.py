@@ -3,6 +3,8 @@
 from itertools import product
 from random import Random
 
+import pytest
+
 from crosswind.checkers.judging import judge
 from tests.checkers.client_ops import (
     NO,
@@ -40,6 +42,7 @@ def test_without_marks_the_reads_after_all_additions_are_final():
     assert "at n1) returned 2, but the additions acknowledged before it started sum to 3" in behind.summary
 
 
+@pytest.mark.slow
 def test_a_sum_that_is_too_hard_to_find_is_unknown():
     rng = Random(1)
     adds = [crashed("add", rng.getrandbits(60), 2) for _ in range(60)]

@@ -132,8 +132,7 @@ def check_correct_traffic(seed):
 @pytest.mark.parametrize(
     "seeds",
     [
-        range(3),
-        pytest.param(range(3, 50), marks=pytest.mark.slow),
+        pytest.param(range(50), marks=pytest.mark.slow),
         pytest.param(range(50, 500), marks=pytest.mark.long),
     ],
     ids=len,

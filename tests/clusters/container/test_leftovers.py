@@ -66,6 +66,7 @@ def test_what_stays_is_an_error(engine: Any) -> None:
         projects.remove_project(engine, "project")
 
 
+@pytest.mark.slow
 def test_a_network_that_nothing_is_on_is_the_engines_own_affair() -> None:
     engine = client([Thing("c", 1)], [Thing("n-1", 1), Thing("n-2", 1e9)], [Thing("v", 1)])
     with pytest.warns(
@@ -74,6 +75,7 @@ def test_a_network_that_nothing_is_on_is_the_engines_own_affair() -> None:
         assert projects.remove_project(engine, "project") == ["c"]
 
 
+@pytest.mark.slow
 def test_whatever_else_the_engine_says_of_a_network_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Thing, "says", "cannot be removed: the disk is full")
     with pytest.raises(docker.errors.APIError, match="the disk is full"):

@@ -163,6 +163,7 @@ def test_a_shape_waits_until_each_kind_was_seen_on_some_link() -> None:
     finish(test())
 
 
+@pytest.mark.slow
 def test_a_shape_that_is_never_seen_says_so_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shaping, "SEEN_WITHIN_S", 0.1)
 

@@ -77,6 +77,7 @@ def test_bytes_pass_only_up_to_the_limit_and_all_at_the_end():
     asyncio.run(test())
 
 
+@pytest.mark.slow
 def test_a_held_request_outlives_its_callers_end_of_the_connection():
     async def test():
         async with Ends().connected() as ends:

@@ -263,6 +263,7 @@ WITH_A_LINE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", WITH_A_LINE)
 def test_the_printed_line_gives_the_right_verdict(case):
     raft, speak, choices = WITH_A_LINE[case]

@@ -46,6 +46,7 @@ def faults_of(summary):
     return ["+".join(mix.nemeses) for mix in mixes(summary)]
 
 
+@pytest.mark.slow
 def test_a_quick_system_gets_no_faults_then_partitions_then_kills():
     assert faults_of(timed_hunt(start_s=1, time_s=90))[:3] == ["none", "partition", "kill"]
 

@@ -209,6 +209,7 @@ def test_a_kind_without_proof_is_tried_again_and_never_counts(may_skip):
     assert coverage(history).valid is Validity.VACUOUS
 
 
+@pytest.mark.slow
 def test_a_kind_that_finds_no_node_gets_no_more_turns():
     cluster = Model()
     cluster.roles = dict.fromkeys(cluster.nodes, "other")

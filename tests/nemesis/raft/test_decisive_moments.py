@@ -69,6 +69,7 @@ def test_a_slow_correct_follower_passes():
     assert not found.vacuous
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("question", "answer", "step"),
     [
@@ -98,6 +99,7 @@ def test_a_slow_client_does_not_hide_a_stale_read(name, mutant, monkeypatch):
     assert "stale-read" in probe(plan(f"raft-{name}", mutant=mutant), inside=False).kinds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["deposed-read", "late-ack", "new-leader-read"])
 def test_a_read_that_no_client_invokes_does_not_count(name, monkeypatch, misses):
     monkeypatch.setattr(ScenarioClients, "_choose_read", lambda clients: None)
@@ -105,6 +107,7 @@ def test_a_read_that_no_client_invokes_does_not_count(name, monkeypatch, misses)
     assert "a client asks" in misses[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "step"),
     [("late-ack", "steps down"), ("leads-again", "steps down"), ("late-vote", "during the later election")],

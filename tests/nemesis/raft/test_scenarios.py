@@ -37,6 +37,7 @@ def coverage_of(result):
     return next(verdict for verdict in result.verdicts if verdict.checker == "coverage")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [scenario.name for scenario in SCENARIOS if scenario.name not in RULED_OUT])
 def test_the_correct_code_reaches_the_situation_and_passes(name):
     found = probe(plan(f"raft-{name}"))
