@@ -33,8 +33,7 @@ def build_and_run(folder):
     )
 
 
-@pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
 def test_the_store_fails_by_its_rule_and_passes_with_the_fix(tmp_path):
     folder = shutil.copytree(

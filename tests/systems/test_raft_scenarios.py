@@ -76,9 +76,15 @@ def test_workers_keep_no_scenario_from_being_planned_unless_they_vote():
         Plan("set", ("raft-late-vote",), 1, system=word_of(WithVotingWorker))
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("go")
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.scenario)
+@pytest.mark.parametrize(
+    "bug",
+    [
+        pytest.param(bug, marks=pytest.mark.gate if bug.scenario == "voter-restarts" else pytest.mark.long)
+        for bug in BUGS
+    ],
+    ids=lambda bug: bug.scenario,
+)
 def test_the_bug_is_found_and_its_twin_passes(bug, tmp_path):
     assert first_verdict(build(tmp_path / "twin", bug.twin), bug.scenario) is Validity.YES
     assert Validity.NO in validities(build(tmp_path / "broken", [*bug.twin, *bug.edits]), bug.scenario)
