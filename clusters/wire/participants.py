@@ -1,4 +1,4 @@
-"""Who takes part in Raft: which nodes vote, which process of a node ran when, and what each node calls itself."""
+"""Tracks the voters, the starts of each node, and the names with which nodes sign their messages."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Boots:
 
 
 class Signatures:
-    """What the nodes call themselves in their messages. It identifies a caller that the proxy could not."""
+    """The names with which nodes sign their messages. They identify a caller that the proxy could not."""
 
     def __init__(self) -> None:
         # {kind of message: {node: its signature}}
