@@ -18,7 +18,7 @@ from crosswind.nemesis.nemesis import Evidence, Facts, Range, Serves, Setting, S
 from crosswind.nemesis.raft.cluster import VOTERS, RaftCluster, Reached
 from crosswind.nemesis.raft.outages import Outages
 from crosswind.nemesis.raft.ports import CanSteerRaft
-from crosswind.nemesis.raft.scenario import Crash, NotReached, Scenario
+from crosswind.nemesis.raft.scenario import Crash, NotReached, RuledOut, Scenario
 from crosswind.nemesis.raft.scenarios import SCENARIOS
 from crosswind.nemesis.states import serving
 
@@ -174,6 +174,9 @@ def _evidence(raft: RaftCluster, miss: NotReached | None, restarts: list[Facts])
         "steps": list(map(_step_facts, raft.reached)),
         "restarts": restarts,
     }
+    if isinstance(miss, RuledOut):
+        facts["ruled_out"] = str(miss)
+        return Evidence(False, raft.nodes, f"is ruled out: {miss}", facts)
     if miss is not None:
         facts["not_reached"] = str(miss)
         return Evidence(False, raft.nodes, f"did not reach the step: {miss}", facts)

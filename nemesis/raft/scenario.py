@@ -11,6 +11,8 @@ from typing import Any, Literal
 
 # How a scenario ends nodes. "kill" is SIGKILL, and "power-off" also discards what they have not synced.
 Crash = Literal["kill", "power-off"]
+# The parts of Raft by which results are listed, in their order.
+Topic = Literal["elections", "replication", "persistence", "snapshots", "reads", "liveness"]
 Steer = Callable[[Any], Awaitable[None]]
 
 
@@ -25,6 +27,13 @@ class NotReached(Exception):
         self.is_chance = is_chance
 
 
+class RuledOut(NotReached):
+    """Raised if the messages show that this Raft's design makes the scenario impossible. The message says why."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason, is_chance=False)
+
+
 @dataclass(frozen=True)
 class Scenario:
     """A function that steers a `RaftCluster`, with what it needs.
@@ -37,9 +46,10 @@ class Scenario:
     summary: str
     steer: Steer
     crash: Crash | None = None
+    topic: Topic = "replication"
 
     @classmethod
-    def of(cls, steer: Steer, crash: Crash | None = None) -> Scenario:
+    def of(cls, steer: Steer, crash: Crash | None = None, *, topic: Topic = "replication") -> Scenario:
         """Return the scenario of a function. Raises TypeError."""
         if not inspect.iscoroutinefunction(steer):
             raise TypeError(f"the scenario {steer.__name__} is no `async def`; make it one")
@@ -48,7 +58,7 @@ class Scenario:
                 f'the scenario {steer.__name__} has crash={crash!r}; expected "kill" or "power-off"'
             )
         summary = (inspect.getdoc(steer) or "").partition("\n")[0]
-        return cls(steer.__name__.replace("_", "-"), summary, steer, crash)
+        return cls(steer.__name__.replace("_", "-"), summary, steer, crash, topic)
 
     def located(self, miss: NotReached) -> NotReached:
         """Add the line to a step that a user's scenario has missed, since several steps may have the same name."""
