@@ -34,13 +34,17 @@ func (s *Store) apply(index int64, entry *pb.Entry) {
 	if entry.Method == http.MethodPut {
 		s.values[entry.Key] = entry.Value
 	}
+	if entry.Method == http.MethodPost {
+		s.values[entry.Key] += entry.Value + "\n"
+	}
 	if done, ok := s.waiting[index]; ok {
 		done <- result{entry.Term, s.values[entry.Key]}
 		delete(s.waiting, index)
 	}
 }
 
-// ServeHTTP handles GET /KEY and PUT /KEY?value=VALUE. Reads go through the log too, so that none is stale.
+// ServeHTTP handles GET /KEY, PUT /KEY?value=VALUE, and POST /KEY?value=VALUE, which appends a line.
+// Reads go through the log too, so that none is stale.
 func (s *Store) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	entry := &pb.Entry{Method: request.Method, Key: request.URL.Path[1:], Value: request.FormValue("value")}
 	done := make(chan result, 1)

@@ -10,7 +10,8 @@ PROGRAM = Path(__file__).with_name("minikv")
 
 
 def operation(entry):
-    return ("write", entry["key"], entry["value"]) if entry["method"] == "PUT" else None
+    name = {"PUT": "write", "POST": "append"}.get(entry["method"])
+    return (name, entry["key"], entry["value"]) if name else None
 
 
 class MiniKv(crosswind.System):
@@ -33,6 +34,12 @@ class MiniKv(crosswind.System):
 
         def write(self, key, value):
             self._request("PUT", f"/{key}?value={value}")
+
+        def read_list(self, key):
+            return self._request("GET", f"/{key}").splitlines()
+
+        def append(self, key, element):
+            self._request("POST", f"/{key}?value={element}")
 
         def close(self):
             self.connection.close()
