@@ -42,6 +42,7 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.network.partition import Partition, classic_targets
 from crosswind.nemesis.schedule import Schedule, draw, paced
+from crosswind.nemesis.states import serving
 from crosswind.nemesis.targets import aimed_at
 from crosswind.nemesis.turns import DRAFT_S, Turns
 from crosswind.system import ORCHESTRATOR
@@ -54,6 +55,8 @@ RECOVERY_DEADLINE_S = 20.0
 STOP_CHECK_S = 0.05
 # If the harness' event loop was ever later than this, the run's facts say that it lagged.
 LOOP_LAG_FLAG_NS = 20_000_000
+# How long the load waits to be served after a run's only scenario, before scaling by the plan's pace.
+_SERVES_AGAIN_S = 3.0
 _PROGRESS_INTERVAL_S = 0.5
 # The progress names a wait once it has lasted this long. Shorter waits would only make the line flicker.
 _LONG_WAIT_S = 2.0
@@ -229,6 +232,13 @@ class Trial:
             self.schedule = self._draw_schedule(
                 cluster, faults, plan.seed, plan.length_s / plan.pace, leader_first
             )
+            if plan.ends_with_proof:
+                # A scenario itself waits until clients are served, so it can be due at once.
+                inject, heal = self.schedule[:2]
+                self.schedule = (
+                    replace(inject, at_s=0.0),
+                    replace(heal, at_s=round(heal.at_s - inject.at_s, 3)),
+                )
         if not self.clock.virtual:
             self.facts |= ignored_losses(self.schedule, self.plan.schedule)
 
@@ -484,11 +494,15 @@ class Trial:
 
             planned_end_s = now_s() + self.plan.length_s
             async with self._until_stopped(fault_task):
-                await asyncio.sleep(self.plan.length_s)
-                await fault_task
-                # If slow faults have postponed the schedule, the load goes on for that much longer.
-                if injector.late_s:
-                    await asyncio.sleep(max(0.0, planned_end_s + injector.late_s - now_s()))
+                if self.plan.ends_with_proof:
+                    await fault_task
+                    await self._let_clients_see_damage()
+                else:
+                    await asyncio.sleep(self.plan.length_s)
+                    await fault_task
+                    # If slow faults have postponed the schedule, the load goes on for that much longer.
+                    if injector.late_s:
+                        await asyncio.sleep(max(0.0, planned_end_s + injector.late_s - now_s()))
             stop_load.set()
 
             if not self.clock.virtual:
@@ -498,6 +512,10 @@ class Trial:
                     "planned": round(self.plan.length_s, 3),
                     "took": round(self.plan.length_s + overrun_s, 3),
                 }
+
+    async def _let_clients_see_damage(self) -> None:
+        """Keep the load going after a scenario, until the healed system has served it."""
+        await serving(lambda: self.recorder.counts["ok"], _SERVES_AGAIN_S * self.plan.pace)
 
     @contextlib.asynccontextmanager
     async def _until_stopped(self, fault_task: asyncio.Task[None]) -> AsyncIterator[None]:

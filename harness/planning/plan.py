@@ -466,6 +466,15 @@ class Plan:
         return "time_limit_s" not in self.not_given
 
     @property
+    def ends_with_proof(self) -> bool:
+        """Return whether the run plays one scenario on a user's system, once. It then ignores `length_s`."""
+        has_own_timing = self.has_time_limit or self.schedule is not None or self.back_to_back
+        if has_own_timing or self.system == ORCHESTRATOR or len(self.nemeses) > 1:
+            return False
+        (fault,) = self.faults().values()
+        return isinstance(fault, Scenarios) and not fault.does.mixes
+
+    @property
     def length_s(self) -> float:
         """Return how long the load and the faults last: as long as requested, or as the nemeses need.
 

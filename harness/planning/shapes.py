@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
+from typing import Any
 
 from crosswind.checkers.shared import AND
 from crosswind.harness.errors import PlanError, known
 from crosswind.system.loading import Reference, is_own
-from crosswind.workloads import WORKLOADS
+from crosswind.workloads import TRANSACTIONAL, WORKLOADS
 
 # This many clients with consecutive numbers cover every behaviour of a `Slot` (see harness/protocols.py).
 CLIENTS_A_WORKLOAD = 4
@@ -47,6 +48,23 @@ def applies(field: str, names: Sequence[str]) -> bool:
     if field not in _REQUIRED_ATTRIBUTE:
         return True
     return any(getattr(WORKLOADS[name], _REQUIRED_ATTRIBUTE[field]) for name in names if name in WORKLOADS)
+
+
+def applicable(
+    fields: Mapping[str, Any], workloads: Sequence[str], all_workloads: Sequence[str]
+) -> dict[str, Any]:
+    """Return the fields for a run with these workloads, without those that apply only to other runs.
+
+    A field that applies to no run at all is kept, so that the plan refuses it.
+    """
+    result = {
+        name: value
+        for name, value in fields.items()
+        if applies(name, workloads) or not applies(name, all_workloads)
+    }
+    if TRANSACTIONAL.isdisjoint(workloads) and TRANSACTIONAL.intersection(all_workloads):
+        result.pop("consistency", None)
+    return result
 
 
 def drawn_first_key(seed: int) -> int:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import itertools
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -330,7 +330,7 @@ def _all_values(config: pytest.Config, default_seed: int) -> dict[str, list[Any]
 def _all_combinations(values: dict[str, list[Any]]) -> Selection:
     """Return the tests for each combination of the options' values. Raises PlanError."""
     from crosswind.harness.planning.plan import Plan, subject
-    from crosswind.harness.planning.shapes import names_in
+    from crosswind.harness.planning.shapes import applicable, names_in
     from crosswind.harness.plugin.selection import Selection
 
     # List (system, workload, nemeses) for each run. The default faults must suit even the smallest number of nodes.
@@ -360,32 +360,12 @@ def _all_combinations(values: dict[str, list[Any]]) -> Selection:
         if wants_matrix:
             from crosswind.harness.plugin.matrix import add_matrix  # It imports gRPC.
 
-            add_matrix(chosen, _applicable(fields, DEFAULT_WORKLOADS, all_workloads) | {"checks": checks})
+            add_matrix(chosen, applicable(fields, DEFAULT_WORKLOADS, all_workloads) | {"checks": checks})
         for system, workload, nemeses in runs:
-            run_fields = _applicable(fields, names_in(workload), all_workloads)
+            run_fields = applicable(fields, names_in(workload), all_workloads)
             chosen.plans.append(Plan(workload, nemeses, system=system, checks=checks, **run_fields))
     chosen.plans = list(dict.fromkeys(chosen.plans))
     return chosen
-
-
-def _applicable(
-    fields: dict[str, Any], workloads: Sequence[str], all_workloads: Sequence[str]
-) -> dict[str, Any]:
-    """Return the fields for a run with these workloads, without those that apply only to other runs.
-
-    A field that applies to no run at all is kept, so that the plan refuses it.
-    """
-    from crosswind.harness.planning.shapes import applies
-    from crosswind.workloads import TRANSACTIONAL
-
-    result = {
-        name: value
-        for name, value in fields.items()
-        if applies(name, workloads) or not applies(name, all_workloads)
-    }
-    if TRANSACTIONAL.isdisjoint(workloads) and TRANSACTIONAL.intersection(all_workloads):
-        result.pop("consistency", None)
-    return result
 
 
 def _values(config: pytest.Config, option: Option) -> list[Any]:

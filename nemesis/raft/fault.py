@@ -53,6 +53,7 @@ class Scenarios(BaseNemesis):
     ) -> None:
         self.name = name
         self.left_out = left_out or {}
+        self.scenarios = tuple(scenarios)
         self._scenarios = {scenario.name: scenario for scenario in scenarios}
         self._playable = [name for name in self._scenarios if name not in self.left_out]
         self.targets = tuple(self._scenarios)
