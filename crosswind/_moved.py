@@ -196,6 +196,9 @@ MOVED = {
                 checkers.runs.progress:DEPOSING checkers.raft.recovery:DOWN""",
             "nemesis._released": """nemesis.schedule:OUTAGES nemesis.turns:BEGIN_WITH_LEADER harness.hunt.space:OPT_IN
                 harness.hunt.space:MIXERS harness.hunt.choice:FAULTS harness.adapters.system:ALSO_ALONE""",
+            "harness._released": """harness.adapters.orchestrator:DEFAULT_RUN_OF_JOBS
+                reports.terminal.passes:MAX_PASSES_SHOWN
+                clusters.orchestrator.simulation.harms:STALLED_SYNC_FACTOR clusters.wire.vocabulary:OTHER_VOTE_FLAG""",
             "harness.hunt._released": """harness.hunt.choice:INCLUDED harness.hunt.choice:WITHOUT_PEERS
                 harness.hunt.choice:NO_EFFECT harness.hunt.choice:BROAD_PER_DEEP harness.hunt.choice:UNTRIED
                 harness.hunt.choice:ASKED harness.hunt.choice:LOADS harness.hunt.choice:FIXED_LOAD_SHARE

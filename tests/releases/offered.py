@@ -33,6 +33,7 @@ def _defined(body, prefix):
             yield from (name for name in found if not name.startswith("_"))
         elif isinstance(node, ast.ClassDef) and not node.name.startswith("_"):
             fields = [it.target.id for it in node.body if isinstance(it, ast.AnnAssign)]
+            fields = [name for name in fields if name != "_"]  # `_: KW_ONLY` is no field.
             is_data = "dataclass" in "".join(map(ast.unparse, node.decorator_list))
             yield f"{prefix}{node.name}" + f" - {','.join(fields) or '-'}" * is_data
             yield from _defined(node.body, f"{prefix}{node.name}.")

@@ -56,7 +56,7 @@ def test_every_public_name_of_a_release_is_there_with_its_arguments(release):
     assert list(filter(None, map(lacking, lines))) == []
 
 
-@pytest.mark.parametrize("release", ["a6a770b", "94cec149", "714a9a1c"])
+@pytest.mark.parametrize("release", ["a6a770b", "94cec149", "714a9a1c", "48ef390e"])
 def test_what_the_reference_of_a_release_promised_is_there(release):
     text = lzma.decompress(Path(__file__).with_name(f"{release}.promised.xz").read_bytes()).decode()
     old_words, old_names = (part.splitlines() for part in text.split("\n\n"))

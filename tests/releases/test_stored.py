@@ -18,6 +18,8 @@ from crosswind.checkers.online.stored import read_digest
 from crosswind.harness.by_hand import in_processes
 from crosswind.harness.cli import main
 from crosswind.harness.judging.judge import judge
+from crosswind.harness.planning.faults import load_user_faults
+from crosswind.harness.search import saved
 from crosswind.nemesis import schedule
 from crosswind.reports.account import Entry
 from crosswind.reports.hunt import journal
@@ -35,6 +37,7 @@ RELEASES = ("e97c215", "6d11ad9")
 HUNT = "reports/hunts/20261226T084637Z-mydb-Forgets-s1"
 HUNT_OF_94CEC149 = "reports/hunts/20261228T072835Z-mydb-Forgets-s1"
 HUNT_OF_714A9A1C = "reports/hunts/20261230T223655Z-mydb-Forgets-s1"
+HUNT_OF_48EF390E = "reports/hunts/20261231T223535Z-lines-Forgets-s1"
 # {run: the exit code of its verdict}
 RUNS = {
     "e97c215/runs/passed": 0,
@@ -51,6 +54,9 @@ RUNS = {
     f"94cec149/{HUNT_OF_94CEC149}/run-2": 1,
     "714a9a1c/runs/simulated": 0,
     f"714a9a1c/{HUNT_OF_714A9A1C}/run-2": 1,
+    "48ef390e/runs/simulated": 0,
+    "48ef390e/runs/scenario": 0,
+    f"48ef390e/{HUNT_OF_48EF390E}/run-2": 1,
 }
 # The jobs in the cluster of 714a9a1c.
 SUCCEEDED_JOB = "job-ef2b1385"
@@ -63,7 +69,7 @@ REPLACED = {"list-append": "linearizability"}
 @pytest.fixture
 def stored(tmp_path, monkeypatch, request):
     """Unpack the release that the test's name has, or else all."""
-    releases = (*RELEASES, "0d0e308", "48d5406", "94cec149", "714a9a1c")
+    releases = (*RELEASES, "0d0e308", "48d5406", "94cec149", "714a9a1c", "48ef390e")
     for release in [it for it in releases if it in request.node.name] or releases:
         with tarfile.open(Path(__file__).with_name(f"{release}.tar.xz")) as archive:
             archive.extraction_filter = getattr(tarfile, "data_filter", None)
@@ -90,13 +96,16 @@ def test_a_run_opens_whole_with_the_same_verdicts(stored, name):
 
 
 @pytest.mark.parametrize(
-    "name", [name for name in RUNS if name.startswith(("6d11ad9", "48d5406", "94cec149", "714a9a1c"))]
+    "name",
+    [name for name in RUNS if name.startswith(("6d11ad9", "48d5406", "94cec149", "714a9a1c", "48ef390e"))],
 )
-def test_a_schedule_keeps_its_steps(stored, name):
+def test_a_schedule_keeps_its_steps(stored, monkeypatch, name):
     path = stored / name
     was = load(path).meta["schedule"]
     assert was
-    assert schedule.to_json(schedule.read(path / "schedule.json")) == was
+    monkeypatch.chdir(stored / name.partition("/")[0])
+    user_faults = load_user_faults(load(path).meta["plan"]["nemeses"])
+    assert schedule.to_json(schedule.read(path / "schedule.json", user_faults)) == was
 
 
 def test_a_digest_gives_the_verdict_of_its_history(stored, monkeypatch):
@@ -144,7 +153,9 @@ def test_a_hunt_opens_whole_and_keeps_its_findings(stored, monkeypatch, capsys):
     assert "\nnot-linearizable/kill+pause\n" in said
 
 
-@pytest.mark.parametrize("name", [f"94cec149/{HUNT_OF_94CEC149}", f"714a9a1c/{HUNT_OF_714A9A1C}"])
+@pytest.mark.parametrize(
+    "name", [f"94cec149/{HUNT_OF_94CEC149}", f"714a9a1c/{HUNT_OF_714A9A1C}", f"48ef390e/{HUNT_OF_48EF390E}"]
+)
 def test_a_hunt_opens_whole(stored, name):
     directory = stored / name
     options, outcomes = journal.read(directory)
@@ -153,10 +164,23 @@ def test_a_hunt_opens_whole(stored, name):
         assert is_within(json.loads(was), json.loads(msgspec.json.encode(now))), was
 
 
-@pytest.mark.parametrize("release", ["94cec149", "714a9a1c"])
+@pytest.mark.parametrize("release", ["94cec149", "714a9a1c", "48ef390e"])
 def test_a_simulated_run_that_passed_takes_the_same_steps(stored, capsys, release):
     main(["replay", f"{release}/runs/simulated"])
     assert "same trace, verdict yes" in capsys.readouterr().out
+
+
+def test_a_class_with_decode_and_a_scenario_of_48ef390e_still_pass(stored, pytester, monkeypatch):
+    monkeypatch.chdir(stored / "48ef390e")
+    command = load(Path("runs/scenario")).meta["command"]
+    result = pytester.runpytest_subprocess(*command[command.index("--") :].split())
+    result.assert_outcomes(passed=1)
+    result.stdout.fnmatch_lines(["*single-leader*"])
+
+
+def test_a_violation_that_48ef390e_named_otherwise_is_still_looked_for(stored):
+    was = saved.of_run(stored / "48ef390e/runs/simulated").to_json() | {"kinds": ["lost-commit"]}
+    assert saved.of_json(json.dumps(was), "a generated test").kinds == ("leader-incomplete",)
 
 
 def is_within(was, now):

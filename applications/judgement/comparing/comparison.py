@@ -174,7 +174,7 @@ class Comparison:
         return Omissions(frozenset(used_patterns), frozenset(notes))
 
     def contested(
-        self, runs: Sequence[State], timed: Iterable[Pattern], left_out: Collection[Pattern]
+        self, runs: Sequence[State], timed: Iterable[Pattern], left_out: Collection[Pattern] = ()
     ) -> set[Pattern]:
         """Return the columns that each of these runs updates, and that a timer or chance keeps from being compared.
 

@@ -108,7 +108,7 @@ def load(source: bytes, file_name: str, arguments: Mapping[str, str]) -> Program
     )
 
 
-def user_error(culprit: str, error: BaseException) -> JobError:
+def user_error(culprit: str, error: BaseException, *, location: str = "", record: str = "") -> JobError:
     """Return the error for an exception in the user's function or file `culprit`. Our own frames are left out."""
     report = traceback.TracebackException.from_exception(error)
     user_frames = [frame for frame in report.stack if Path(frame.filename).parent != _OUR_DIRECTORY]
@@ -116,7 +116,7 @@ def user_error(culprit: str, error: BaseException) -> JobError:
     message = f"{culprit} raised {type(error).__name__}: {error}"
     if isinstance(error, ImportError | FileNotFoundError):
         message += "; only the program's one file is uploaded, so all else must be installed on the workers"
-    return JobError(message, traceback="".join(report.format()).rstrip())
+    return JobError(message, location=location, record=record, traceback="".join(report.format()).rstrip())
 
 
 def lost_return(function: str, returned: object) -> JobError:
