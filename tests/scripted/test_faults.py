@@ -196,5 +196,6 @@ def test_mistakes_get_one_line(app):
         "is not a system": lambda: crosswind.start(object),
         "has not started": lambda: crosswind.start(app.system).address("db"),
     }.items():
-        with pytest.raises(PlanError, match=said):
+        with pytest.raises(PlanError, match=said) as raised:
             mistake()
+        assert len(str(raised.value).splitlines()) == 1, raised.value

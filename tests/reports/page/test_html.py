@@ -261,15 +261,29 @@ def test_however_little_there_is_it_renders(tmp_path: Path, meta: dict[str, obje
 
 def test_parts_that_are_missing_leave_the_others(saved: Callable[[str], Run]) -> None:
     run = saved("good")
-    for history in (
-        History(ops=run.history.ops),
-        History(events=run.history.events),
-        History(worker_states=run.history.worker_states, facts={"phases": {"load": None}}),
-        History(ops=[op for op in run.history.ops if op.process == "nemesis"][:1]),
-        History(ops=run.history.ops[:1]),
-        History(ops=[Op(0, 5, 1, "ok", "append", None)]),
-    ):
-        Page(render(Run(run.path, run.meta, history, run.verdicts)))
+    whole = Page(render(run))
+
+    def page_with(history: History) -> Page:
+        page = Page(render(Run(run.path, run.meta, history, run.verdicts)))
+        assert page.sections.keys() >= whole.sections.keys()
+        for verdict in run.verdicts or ():
+            assert verdict.checker in page.sections["checkers"]
+        return page
+
+    only_ops = page_with(History(ops=run.history.ops))
+    assert "Latency and throughput" in only_ops.sections["operations"]
+    assert only_ops.sections["cluster"].count("✓ proven") == 3
+
+    only_events = page_with(History(events=run.history.events))
+    assert NODES[0] in only_events.sections["cluster"]
+    assert "Latency and throughput" not in only_events.sections["operations"]
+
+    only_injection = page_with(History(ops=[op for op in run.history.ops if op.process == "nemesis"][:1]))
+    assert "not healed" in only_injection.sections["cluster"]
+
+    page_with(History(worker_states=run.history.worker_states, facts={"phases": {"load": None}}))
+    page_with(History(ops=run.history.ops[:1]))
+    page_with(History(ops=[Op(0, 5, 1, "ok", "append", None)]))
 
 
 def test_consequences_are_folded_and_counted(saved: Callable[[str], Run]) -> None:
