@@ -61,7 +61,7 @@ def test_the_simulator(tmp_path):
     assert codes == [0, 1, 0, 1, 0, 1, 0]
 
     _, output = logged_run("crosswind sweep --mutant bugs.py:figure_8", tmp_path)
-    assert "commit-of-earlier-term" in output
+    assert "committed-old-term" in output
 
 
 def test_the_jobs_of_the_cluster(tmp_path):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from crosswind.checkers.raft.guarantees import Elections, Entries, majority_of
+from crosswind.checkers.raft.guarantees import Commit, Commits, Elections, Entries, majority_of
 from crosswind.checkers.raft.state import State
 
 
@@ -93,9 +93,9 @@ class EventRules:
         # {node: a term that it has just entered, before any election in that term was seen}
         self._entered_first: dict[str, int] = {}
         self._entries: Entries[None] = Entries()
-        # Of every committed index from 1 on: the entry's term, and the term in which it was first committed.
+        self._commits: Commits[None] = Commits(nodes)
+        # The term of every committed entry, from index 1 on.
         self.ledger: list[int] = []
-        self._committed_in: list[int] = []
         # {index: the term, digest and outcome with which the entry was first applied}
         self._applied: dict[int, tuple[int, str, str]] = {}
         # {index: the term of that entry, and the digest of the state after it}
@@ -242,21 +242,10 @@ class EventRules:
             )
             self._report("no-majority", message, time_ns, node)
 
-        # The new leader must have all entries that were committed in earlier terms. An entry that was committed in a
-        # later term does not count, because that commit may have come after this election was decided.
         terms = self._terms(node)
-        commits = zip(self.ledger, self._committed_in, strict=True)
-        for index, (entry_term, committed_in) in enumerate(commits, 1):
-            # A term of None stands for an entry that is in the node's snapshot.
-            lacks_entry = index > len(terms) or terms[index - 1] not in (entry_term, None)
-            if committed_in < term and lacks_entry:
-                held_entry = f"an entry of term {terms[index - 1]}" if index <= len(terms) else "no entry"
-                message = (
-                    f"became leader of term {term} without entry {index} of term {entry_term}, which was"
-                    f" committed in term {committed_in}; its log has {held_entry} there"
-                )
-                self._report("lost-commit", message, time_ns, node)
-                return
+        terms_by_index = dict(enumerate(terms, 1))
+        if broken := self._commits.elected(term, terms_by_index.get, compacted_index=terms.count(None)):
+            self._report(broken.kind, broken.text, time_ns, node)
 
     def _append(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         """Check that appended entries match those of other nodes, and that recovered ones were on the disk."""
@@ -314,12 +303,10 @@ class EventRules:
             )
             return
         self._on_commit()
-        if fields["role"] == "leader" and self._term_at(node, index) != term:
-            message = (
-                f"committed entry {index} of term {self._term_at(node, index)} while leading term {term}; a"
-                " leader may commit only entries of its own term by counting replicas (Raft, §5.4.2)"
-            )
-            self._report("commit-of-earlier-term", message, time_ns, node)
+        if fields["role"] == "leader":
+            commit = Commit(index, self._term_at(node, index) or 0, term, None)
+            if broken := self._commits.counted(commit):
+                self._report(broken.kind, broken.text, time_ns, node)
         for committed_index in range(observed.commit_index + 1, index + 1):
             self._commit_one(node, time_ns, committed_index, term)
         observed.commit_index = index
@@ -350,14 +337,9 @@ class EventRules:
             return
 
         holders = [name for name, observed in self.nodes.items() if observed.holds(index, entry_term)]
-        if len(holders) < self.quorum:
-            message = (
-                f"committed entry {index} of term {entry_term}, but only {len(holders)} of {len(self.nodes)}"
-                f" nodes had it on disk ({', '.join(holders) or 'none'})"
-            )
-            self._report("commit-not-durable", message, time_ns, node)
+        if broken := self._commits.committed(Commit(index, entry_term, term, None), holders):
+            self._report(broken.kind, broken.text, time_ns, node)
         self.ledger.append(entry_term)
-        self._committed_in.append(term)
 
     def _apply(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         """Check that a node applies entries in order, and with the same result as other nodes."""

@@ -1,15 +1,22 @@
-"""Raft's guarantees about votes, leaders and entries, stated over facts that any source can give.
+"""Raft's guarantees about votes, leaders, entries and commits, stated over facts that any source can give.
 
 Event logs, the simulator's watchdog and recorded messages all show that a node voted, led, or held an entry. A source
 passes each such fact with its proof, gets back the earlier fact that contradicts it, and words the anomaly.
+`Commits` needs the nodes' logs and disks. Messages show neither, so messages/commits.py infers its rules from replies.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Generic, Literal, NamedTuple, TypeVar
 
 Proof = TypeVar("Proof")
+# {a violation's name in the stored runs of earlier releases: its name today}
+RENAMED_KINDS = {
+    "commit-of-earlier-term": "committed-old-term",
+    "commit-not-durable": "commit-without-majority",
+    "lost-commit": "leader-incomplete",
+}
 
 
 def majority_of(voters: Collection[str]) -> int:
@@ -89,4 +96,75 @@ class Entries(Generic[Proof]):
             self._known[index, term] = sighting
         elif previous_term not in (None, known_previous_term):
             return Mismatch("prefix-mismatch", known_previous_term, known_proof)
+        return None
+
+
+class Commit(NamedTuple, Generic[Proof]):
+    """An entry that a node has committed. term: the node's own term at that time"""
+
+    entry_index: int
+    entry_term: int
+    term: int
+    proof: Proof
+
+
+class BrokenRule(NamedTuple, Generic[Proof]):
+    """A violation of a rule for commits. text: goes on from the node's name. proof: that of the commit"""
+
+    kind: Literal["committed-old-term", "commit-without-majority", "leader-incomplete"]
+    text: str
+    proof: Proof
+
+
+class Commits(Generic[Proof]):
+    """A leader commits an entry of its own term once a majority has it, and all later leaders have it (Raft, §5.4).
+
+    highest: {term: the last entry that was committed in it}. By `Entries`, a log that has it has all before it
+    """
+
+    def __init__(self, voters: Collection[str]) -> None:
+        self._voters = voters
+        self.highest: dict[int, Commit[Proof]] = {}
+
+    def counted(self, commit: Commit[Proof]) -> BrokenRule[Proof] | None:
+        """Check an entry that a leader has committed by counting its replicas."""
+        if commit.entry_term == commit.term:
+            return None
+        text = (
+            f"committed entry {commit.entry_index} of term {commit.entry_term} while leading term {commit.term}; a"
+            " leader may commit only entries of its own term by counting replicas (Raft, §5.4.2)"
+        )
+        return BrokenRule("committed-old-term", text, commit.proof)
+
+    def committed(self, commit: Commit[Proof], holders: Collection[str]) -> BrokenRule[Proof] | None:
+        """Record a commit, and check that the nodes with the entry on their disks are a majority."""
+        if self.highest.get(commit.term, commit).entry_index <= commit.entry_index:
+            self.highest[commit.term] = commit
+        if len(holders) >= majority_of(self._voters):
+            return None
+        text = (
+            f"committed entry {commit.entry_index} of term {commit.entry_term}, but only {len(holders)} of"
+            f" {len(self._voters)} nodes had it on disk ({', '.join(sorted(holders)) or 'none'})"
+        )
+        return BrokenRule("commit-without-majority", text, commit.proof)
+
+    def elected(
+        self, term: int, term_at: Callable[[int], int | None], compacted_index: int
+    ) -> BrokenRule[Proof] | None:
+        """Check that a new leader has what was committed in earlier terms. A later term may commit after its election.
+
+        term_at:         index -> the term of that entry in the leader's log, or None if it has no such entry
+        compacted_index: its snapshot has replaced the entries up to this one
+        """
+        for _, commit in sorted(self.highest.items()):
+            if commit.term >= term or commit.entry_index <= compacted_index:
+                continue
+            held_term = term_at(commit.entry_index)
+            if held_term != commit.entry_term:
+                held_entry = "no entry" if held_term is None else f"an entry of term {held_term}"
+                text = (
+                    f"became leader of term {term} without entry {commit.entry_index} of term {commit.entry_term},"
+                    f" which was committed in term {commit.term}; its log has {held_entry} there"
+                )
+                return BrokenRule("leader-incomplete", text, commit.proof)
         return None

@@ -37,13 +37,13 @@ The numbers are sections of Raft's paper.
 - commit-late: a leader commits an entry as soon as it knows that a majority has it. A follower commits an entry as
   soon as it learns that the entry is committed.
 - wrong-ticks: the leader sends clock ticks to the state machine at the correct interval.
-- commit-not-durable, commit-differs, commit-fell, commit-of-nothing: a committed entry is on a majority of disks
+- commit-without-majority, commit-differs, commit-fell, commit-of-nothing: a committed entry is on a majority of disks
   and never changes.
 - match-unheard, match-fell: a leader's match index for a follower never exceeds what the follower acknowledged in this
   term, and never decreases.
 - no-own-entry: a leader begins its term with an entry of its own (8).
-- commit-of-earlier-term: a leader commits entries by counting replicas only if they are from its own term (5.4.2).
-- lost-commit: every later leader has all committed entries.
+- committed-old-term: a leader commits entries by counting replicas only if they are from its own term (5.4.2).
+- leader-incomplete: every later leader has all committed entries.
 - log-mismatch: entries with the same index and term are equal, and so are all entries before them.
 - apply-order, apply-differs, applied-twice: every entry is applied once, in order, with the same outcome on all
   nodes; a retried command takes effect once.
@@ -100,7 +100,7 @@ PATIENCE_NS = 2_000_000_000
 class Violation:
     """A broken safety rule.
 
-    kind: a short name, such as "lost-commit"
+    kind: a short name, such as "leader-incomplete"
     node: the node that broke the rule, if known
     """
 

@@ -43,7 +43,7 @@ class SimulatedViolation:
     """A violation that a simulated run has shown.
 
     by:   the name of the checker that found it, or "recovery". It is "progress" if the run did not terminate
-    kind: the kind of violation, such as "lost-commit"
+    kind: the kind of violation, such as "leader-incomplete"
     """
 
     by: str

@@ -8,6 +8,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any
 
+from crosswind.checkers.raft.guarantees import RENAMED_KINDS
 from crosswind.clusters.orchestrator.simulation import knobs
 from crosswind.clusters.orchestrator.simulation.knobs import Tuning
 from crosswind.harness.errors import PlanError
@@ -114,4 +115,5 @@ def _parse(stored: Mapping[str, Any], where: str, *, simulated: bool = True) -> 
         raise RecordError(
             f"{where}: the plan was saved by another version; this version expects {field_names}"
         ) from None
-    return Saved(plan, schedule, tuning, trace_hash, tuple(dict.fromkeys(map(str, kinds))))
+    kinds = [RENAMED_KINDS.get(kind, kind) for kind in map(str, kinds)]
+    return Saved(plan, schedule, tuning, trace_hash, tuple(dict.fromkeys(kinds)))

@@ -148,7 +148,7 @@ def test_the_score_as_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     header, row, last = capsys.readouterr().out.splitlines()
     assert header.split()[:2] == ["id", "mutant"]
     assert row.startswith("C01  figure-eight")
-    assert "invariants: commit-of-earlier-term" in row
+    assert "invariants: committed-old-term" in row
     assert last.startswith("found 1 of 1 mutants (100 %)")
 
 

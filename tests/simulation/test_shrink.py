@@ -146,12 +146,12 @@ def test_shrink_writes_a_run_and_a_test_that_fails_for_as_long_as_the_bug_is_the
     run = run_plan(plan, tmp_path / "reports/runs").directory
     assert main(["shrink", str(run)]) == 0
     said = capsys.readouterr().out
-    assert said.startswith("commit-of-earlier-term needs ")
+    assert said.startswith("committed-old-term needs ")
     assert "\n  test:   " in said
     small = (tmp_path / "reports/runs/latest").resolve()
     assert small != run.resolve()
     (test,) = small.glob("test_*.py")
-    assert test.name == f"test_commit_of_earlier_term_seed_{plan.seed}.py"
+    assert test.name == f"test_committed_old_term_seed_{plan.seed}.py"
     assert main(["judge", str(small)]) == 1
     assert main(["replay", str(small)]) == 1, "a replay ends as the run did"
     assert "same trace, verdict no" in capsys.readouterr().out

@@ -73,15 +73,15 @@ def test_a_planted_bug_is_reported_with_the_command_that_repeats_it(
     """Judging the saved run again gives the same violation."""
     assert main(["sweep", "--seeds", "50", "--mutant", "C01"]) == 1
     said = capsys.readouterr().out
-    assert re.search(r"; 1 violation\n(.*\n)*\nseed \d+: invariants: commit-of-earlier-term: ", said)
+    assert re.search(r"; 1 violation\n(.*\n)*\nseed \d+: invariants: committed-old-term: ", said)
     (run,) = runs(tmp_path)
     assert f"report:  {run.relative_to(tmp_path)}/report.html" in said
     assert (run / "report.html").exists()
     assert main(["judge", str(run)]) == 1
-    assert "commit-of-earlier-term" in capsys.readouterr().out
+    assert "committed-old-term" in capsys.readouterr().out
     plan = saved.of_run(run).plan
     assert f"  again:   {pasteable(plan.command)}" in said.splitlines()
-    assert probe(plan).kinds == {"commit-of-earlier-term"}
+    assert probe(plan).kinds == {"committed-old-term"}
 
 
 @pytest.mark.slow

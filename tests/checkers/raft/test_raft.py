@@ -280,7 +280,7 @@ def test_a_commit_takes_a_majority_of_disks() -> None:
     late = [event | ({"time_ns": 22_000_000} if event["event"] == "append" else {}) for event in FOLLOWED]
     verdict = judged("leader-completeness", history(events=logs(n1=[LED], n2=[late], n3=[LATE])))
     assert kinds(verdict) == ["commit-without-majority"]
-    assert "while only 1 of 3 nodes had it on disk (n1)" in verdict.summary
+    assert "but only 1 of 3 nodes had it on disk (n1)" in verdict.summary
 
 
 def test_a_majority_of_followers_is_one_before_the_leaders_own_disk() -> None:
@@ -307,7 +307,7 @@ def test_a_later_leader_holds_what_was_committed() -> None:
     empty = [boot(), at(40, term(2)), vote(2, "n3"), role("leader", 2)]
     verdict = judged("leader-completeness", history(events=logs(n1=[LED], n2=[FOLLOWED], n3=[empty])))
     assert kinds(verdict) == ["leader-incomplete"]
-    assert "n3 (boot 1, event 3) became leader of term 2 without index 1 (term 1)" in verdict.summary
+    assert "n3 (boot 1, event 3) became leader of term 2 without entry 1 of term 1" in verdict.summary
     heir = [*LATE, at(40, term(2)), vote(2, "n3"), role("leader", 2)]
     found = history(events=logs(n1=[LED], n2=[FOLLOWED], n3=[heir]))
     assert judged("leader-completeness", found).valid is Validity.YES

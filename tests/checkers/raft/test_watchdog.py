@@ -166,20 +166,20 @@ BROKEN: dict[str, tuple[Told, str]] = {
     "an open session that is not known": (outcomes((1, "applied"), (2, "no-session")), "wrong-outcome"),
     "a late command that takes effect": (outcomes((3, "applied"), (2, "applied")), "wrong-outcome"),
     "two leaders of a term": (leaders((A, 2), (B, 2)), "two-leaders"),
-    "a leader without a committed entry": (leads_after_a_commit(3, 1), "lost-commit"),
-    "a leader with another entry there": (leads_after_a_commit(4, 1, 3), "lost-commit"),
+    "a leader without a committed entry": (leads_after_a_commit(3, 1), "leader-incomplete"),
+    "a leader with another entry there": (leads_after_a_commit(4, 1, 3), "leader-incomplete"),
     "one entry, two contents": (two_logs((1,), (1,), digest="e"), "log-mismatch"),
     "one entry behind two others": (two_logs((1, 3), (2, 3)), "log-mismatch"),
     "a truncation of what was committed": (truncates_after_a_commit(2), "truncated-committed"),
     "a commit index that falls": (commits(2, 1), "commit-fell"),
     "a commit index that stays": (commits(2, 2), "commit-fell"),
-    "an earlier term's entry by counting": (counts_in_term_3(1, 2), "commit-of-earlier-term"),
+    "an earlier term's entry by counting": (counts_in_term_3(1, 2), "committed-old-term"),
     "a commit of what it does not have": (commits_what_it_has(1), "commit-of-nothing"),
     "a commit of another entry": (commits_what_it_has(1, 2), "commit-differs"),
-    "a commit on one disk": (commits_what_is_on_disks(A), "commit-not-durable"),
-    "a commit on no disk": (commits_what_is_on_disks(), "commit-not-durable"),
-    "a commit where disks have another": (commits_what_a_disk_has_another_of, "commit-not-durable"),
-    "a commit of what a disk has cut off": (commits_after_a_truncation, "commit-not-durable"),
+    "a commit on one disk": (commits_what_is_on_disks(A), "commit-without-majority"),
+    "a commit on no disk": (commits_what_is_on_disks(), "commit-without-majority"),
+    "a commit where disks have another": (commits_what_a_disk_has_another_of, "commit-without-majority"),
+    "a commit of what a disk has cut off": (commits_after_a_truncation, "commit-without-majority"),
     "election timeouts of which three are the same": (draws(5, 6, 5, 5), "same-timeout"),
     "an entry left out": (applies(1, 3), "apply-order"),
     "more applied than was told": (stands_at(2, told=1, committed=2), "untold"),
@@ -217,14 +217,20 @@ def test_promises_broken(what: str) -> None:
 
 def test_every_kind_is_broken_here() -> None:
     """Those that the watchdog itself knows. The simulator's are in tests/simulation/test_inside.py."""
-    assert sorted(dict.fromkeys(kind for _, kind in BROKEN.values())) == [
+    assert {kind for _, kind in BROKEN.values()} == {
         *("ack-not-durable", "applied-twice", "apply-differs", "apply-order", "commit-differs"),
-        *("commit-fell", "commit-not-durable", "commit-of-earlier-term", "commit-of-nothing", "entries-lost"),
-        *("log-mismatch", "lost-commit", "no-majority", "no-pre-vote", "no-progress", "node-died"),
+        *(
+            "commit-fell",
+            "commit-without-majority",
+            "committed-old-term",
+            "commit-of-nothing",
+            "entries-lost",
+        ),
+        *("log-mismatch", "leader-incomplete", "no-majority", "no-pre-vote", "no-progress", "node-died"),
         *("same-timeout", "snapshot-fell", "stale-answer", "state-differs", "term-fell"),
         *("truncated-committed", "two-leaders", "two-votes", "unanswered", "untold", "vote-forgotten"),
         *("vote-not-durable", "vote-unasked", "wrong-answer", "wrong-outcome"),
-    ]
+    }
 
 
 def test_a_violation_says_who_when_and_what() -> None:
@@ -232,7 +238,7 @@ def test_a_violation_says_who_when_and_what() -> None:
     leads_after_a_commit(4, 1, 3)(story)
     assert story.dog.violations == [
         Violation(
-            "lost-commit",
+            "leader-incomplete",
             "b became leader of term 4 without entry 2 of term 2, which was committed in term 2; its log has"
             " an entry of term 3 there",
             story.now_ns,
@@ -274,10 +280,10 @@ def test_a_run_without_violations_is_yes() -> None:
 
 
 def test_a_run_with_one_is_no() -> None:
-    verdict = invariants(facts(Violation("lost-commit", "b: it leads", 5, B)))
+    verdict = invariants(facts(Violation("leader-incomplete", "b: it leads", 5, B)))
     assert verdict.valid is Validity.NO
     (anomaly,) = verdict.anomalies
-    assert (anomaly.kind, anomaly.message, anomaly.time_ns) == ("lost-commit", "b: it leads", 5)
+    assert (anomaly.kind, anomaly.message, anomaly.time_ns) == ("leader-incomplete", "b: it leads", 5)
 
 
 def test_a_violation_counts_though_nothing_was_committed() -> None:
