@@ -6,7 +6,7 @@ have the names of figure 2 in Raft's paper. Indices are the system's own, so a l
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -78,6 +78,15 @@ class AppendEntriesReply(_Record, frozen=True, tag=True):
     reported_index: int | None = None
 
 
+class HeartbeatReply(_Record, frozen=True, tag=True):
+    """A follower's reply to a heartbeat that is a call of its own. It acknowledges the leader, but no entry."""
+
+    term: int
+    # With these, a scenario can treat it like the reply to an AppendEntries.
+    success: ClassVar[bool] = True
+    match_index: ClassVar[None] = None
+
+
 class InstallSnapshot(_Record, frozen=True, tag=True):
     """A leader's snapshot, or a piece of it."""
 
@@ -95,7 +104,7 @@ class InstallSnapshotReply(_Record, frozen=True, tag=True):
 
 Request = RequestVote | AppendEntries | InstallSnapshot
 # A reply that does not tell its sender's term has the term 0.
-Reply = RequestVoteReply | AppendEntriesReply | InstallSnapshotReply
+Reply = RequestVoteReply | AppendEntriesReply | HeartbeatReply | InstallSnapshotReply
 Body = Request | Reply
 
 

@@ -41,6 +41,7 @@ class Raft:
     port:          the name of the only port that carries Raft. By default all traffic between nodes is read
     voters:        the nodes that vote, if there are others, such as learners
     fixed_members: False if the system changes its voters by itself, for example because nodes join one by one
+    group:         the id of the Raft group to judge, if the nodes run several
     """
 
     proto: Schema | Sequence[Schema] = ()
@@ -55,3 +56,4 @@ class Raft:
     fixed_members: bool = True
     duplex: bool = False
     translate: Translate | Sequence[Translate] | None = None
+    group: int | str | bytes | None = None

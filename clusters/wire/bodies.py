@@ -13,15 +13,16 @@ from crosswind._raft_messages import (
     AppendEntriesReply,
     Body,
     Entry,
+    HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
     RequestVote,
     RequestVoteReply,
 )
 from crosswind.clusters.wire.decoders.call import Typed
+from crosswind.clusters.wire.groups import Groups
 from crosswind.clusters.wire.mapping import FieldMapping, Unclear
 from crosswind.clusters.wire.match_index import MatchIndices
-from crosswind.clusters.wire.remedy import Remedy
 from crosswind.clusters.wire.vocabulary import MEMBERSHIP, plain
 from crosswind.system.raft import Raft
 
@@ -35,14 +36,12 @@ class Bodies:
     def __init__(self, raft: Raft, mapping: FieldMapping) -> None:
         self._tell_operation = raft.operation
         self._mapping = mapping
-        self._group: object = None
+        self.groups = Groups(raft.group, mapping)
         self.match_indices = MatchIndices()
         self.operation_error: str | None = None
 
     def build(self, kind: str, values: Mapping[str, Any], *, has_schema: bool) -> Body:
         """Return the record for a result of `FieldMapping.map`. Raises Unreadable."""
-        if "group" in values:
-            self._check_one_group(values["group"])
         term = values.get("term", 0)
         if kind.endswith("Reply"):
             term = max(0, term)  # Like 0, a term of -1 only says that the field is not set.
@@ -58,6 +57,8 @@ class Bodies:
             body = AppendEntriesReply(term, values["success"], values.get("match_index"))
         elif kind == "Heartbeat":
             body = AppendEntries(term, 0, 0, values.get("leader_commit", 0))
+        elif kind == "HeartbeatReply":
+            body = HeartbeatReply(term)
         elif kind in ("RequestVote", "PreVote"):
             body = RequestVote(term, values["last_log_index"], values["last_log_term"], is_pre_vote)
         elif kind in ("RequestVoteReply", "PreVoteReply"):
@@ -67,15 +68,6 @@ class Bodies:
         else:
             body = InstallSnapshotReply(term, values.get("success"))
         return body
-
-    def _check_one_group(self, group: object) -> None:
-        if self._group is None:
-            self._group = group
-        if group != self._group:
-            raise Unclear(
-                "the messages belong to several Raft groups; start the system with one group, or if that field names"
-                f" no group, write {Remedy(fields=dict.fromkeys(self._mapping.paths_of('group')))}"
-            )
 
     def _entry(self, fields: object, has_schema: bool) -> Entry:
         if not isinstance(fields, dict):

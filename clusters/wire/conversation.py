@@ -23,6 +23,7 @@ class Read(NamedTuple):
 
     number:  is the same for a request and its reply; None if a reply's request is not known
     request: what a reply answers, if that is known
+    is_judged: False if it belongs to another Raft group than the chosen one
     """
 
     kind: str
@@ -30,6 +31,7 @@ class Read(NamedTuple):
     number: int | None
     mapped: Mapped
     request: Body | None = None
+    is_judged: bool = True
 
     @property
     def signature(self) -> str | None:
@@ -76,10 +78,11 @@ class Conversation:
         """Return the message in a call; None if it has none of Raft. Raises Unreadable for this call only."""
         if self._mapping.ignores(call.name):
             return None
+        is_request_of_server = is_reply and call.kind and not call.kind.endswith("Reply")
+        if call.is_one_way or is_request_of_server:
+            return self._map(call)
         if not is_reply:
             return self._read_request(call)
-        if call.kind and not call.kind.endswith("Reply"):
-            return self._map(call)  # The translation has found a request in what the server sent.
 
         is_further_reply = call.channel == self._answered_channel and call.channel not in self._single_calls
         if call.is_stream or call.channel in self._streams or is_further_reply:
@@ -149,30 +152,31 @@ class Conversation:
             return "InstallSnapshot"
         return None
 
-    def _read_heartbeat_reply(self, call: Call, heartbeat: Body) -> Read | None:
+    def _read_heartbeat_reply(self, call: Call, heartbeat: Read) -> Read | None:
         """Read the reply only if it tells of the log. Its `success` often just says that the heartbeat arrived."""
         tells_of_log = call.kind or self._mapping.has_field(call, "AppendEntriesReply", "match_index")
-        reply = self._map(call, "AppendEntriesReply") if tells_of_log else None
+        reply = self._map(call, "AppendEntriesReply", heartbeat) if tells_of_log else None
         if reply is None or call.kind:
             return reply
-        return reply._replace(body=replace(reply.body, success=reply.body.term <= heartbeat.term))
+        return reply._replace(body=replace(reply.body, success=reply.body.term <= heartbeat.body.term))
 
-    def _read_error(self, call: Call, kind: str) -> Read | None:
+    def _read_error(self, call: Call, request: Read) -> Read | None:
         """Read a refusal that comes with an error's status. Any other error is no reply of Raft."""
+        kind = f"{request.kind}Reply"
         with contextlib.suppress(Unclear):
             if self._mapping.has_field(call, kind, "term"):
-                reply = self._map(call, kind)
+                reply = self._map(call, kind, request)
                 return reply if reply and reply.body.term else None
             if kind == "AppendEntriesReply" and self._mapping.has_field(call, kind, "success"):
-                reply = self._map(dataclasses.replace(call, fields={**call.fields, "term": 0}), kind)
+                reply = self._map(dataclasses.replace(call, fields={**call.fields, "term": 0}), kind, request)
                 return reply if reply and not reply.mapped.values.get("success") else None
         return None
 
     def _read_reply(self, call: Call, request: Read) -> Read | None:
         if request.kind == "Heartbeat":
-            return self._read_heartbeat_reply(call, request.body)
+            return self._read_heartbeat_reply(call, request)
         if call.is_error:
-            return self._read_error(call, f"{request.kind}Reply")
+            return self._read_error(call, request)
         if call.problem:
             raise Unreadable(
                 f"in its reply, {call.problem}; if that is only a receipt, write {without_replies(call.name)},"
@@ -180,7 +184,7 @@ class Conversation:
             )
         if not call.fields and request.kind != "InstallSnapshot":
             return None
-        return self._map(call, f"{request.kind}Reply")
+        return self._map(call, f"{request.kind}Reply", request)
 
     def _read_from_stream(self, call: Call) -> Read | None:
         request = self._streams[call.channel].answer()
@@ -200,23 +204,26 @@ class Conversation:
                 )
         return self._paired(reply, request) if request else reply
 
-    def _map(self, call: Call, kind: str | None = None) -> Read | None:
+    def _map(self, call: Call, kind: str | None = None, request: Read | None = None) -> Read | None:
         mapped = None if call.is_ignored else self._mapping.map(call, kind)
         if mapped is None:
             return None
         kind = mapped.plan.kind
-        body = self._bodies.build(kind, mapped.values, has_schema=call.has_schema)
-        if not isinstance(body, Request):
-            return Read(kind, body, None, mapped)
+        is_judged = self._bodies.groups.is_judged(mapped, request.mapped if request else None)
+        # The user's `operation` need not understand the entries of other groups.
+        values = mapped.values if is_judged else mapped.values | {"entries": ()}
+        body = self._bodies.build(kind, values, has_schema=call.has_schema)
+        if call.is_one_way or not isinstance(body, Request):
+            return Read(kind, body, None, mapped, is_judged=is_judged)
         self._request_count += 1
-        return Read(kind, body, self._request_count, mapped)
+        return Read(kind, body, self._request_count, mapped, is_judged=is_judged)
 
     def _paired(self, reply: Read, request: Read) -> Read:
         """Return the reply with its request."""
         body = reply.body
         if isinstance(body, AppendEntriesReply) and isinstance(request.body, AppendEntries):
             body = self._bodies.match_indices.interpret(body, request.body, reply.mapped)
-        return Read(reply.kind, body, request.number, reply.mapped, request.body)
+        return Read(reply.kind, body, request.number, reply.mapped, request.body, reply.is_judged)
 
 
 class DuplexConversation(Conversation):
@@ -232,8 +239,8 @@ class DuplexConversation(Conversation):
         if not call.is_stream or call.problem:
             return super().read(is_reply, call)
         message = None if self._mapping.ignores(call.name) else self._map(call)
-        if message is None:
-            return None
+        if message is None or not message.is_judged:
+            return message
 
         body = message.body
         if isinstance(body, AppendEntries):

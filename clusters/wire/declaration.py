@@ -51,6 +51,10 @@ class Declaration:
         _check_function("operation", raft.operation, "an entry")
         _check_function("decode", raft.decode, "a stream")
         translations = _translations_of(raft)
+        if not isinstance(raft.group, int | str | bytes | None):
+            raise ClusterError(
+                f"Raft: group is {raft.group!r:.60}; expected one id: a number, a text or bytes"
+            )
         if raft.duplex and raft.in_order:
             raise ClusterError("Raft: `duplex` pairs no reply with a request; give either it or `in_order`")
 

@@ -89,6 +89,7 @@ class FieldMapping:
         # {(the paper's call, the system's): {the paper's field: the system's}}
         self._used: dict[tuple[str, str], dict[str, list[str]]] = {}
         self._other_calls: dict[str, str] = {}
+        self._other_groups: set[str] = set()
         self._ambiguities: dict[str, str] = {}  # by the paper's call
         self._unread_entry_fields: dict[str, type] = {}
         self.membership_call = ""
@@ -137,6 +138,10 @@ class FieldMapping:
         """Return the system's fields that have been read as one of the paper's."""
         return sorted({path for paths in self._used.values() for path in paths.get(ours, ())})
 
+    def note_other_group(self, name: str) -> None:
+        if len(self._other_groups) < _MAX_LISTED:
+            self._other_groups.add(name)
+
     def ignores(self, name: str) -> bool:
         key = self._call_key(name)
         return key is not None and self._raft.calls[key] is None
@@ -165,7 +170,11 @@ class FieldMapping:
                 pairs.append(ours if theirs == [ours] else f"{ours}={'+'.join(theirs) or '(left out)'}")
             title = kind if kind.startswith(name) else f"{kind} ({name})"
             lines.append(f"{title}: {', '.join(pairs) or 'no fields'}")
-        if any(kind == "Heartbeat" for kind, _ in self._used):
+        if self._other_groups:
+            others = ", ".join(sorted(self._other_groups))
+            lines.append(f"not judged: other groups than {self._raft.group}, such as {others:.300}")
+        kinds = {kind for kind, _ in self._used}
+        if "Heartbeat" in kinds and "HeartbeatReply" not in kinds:
             lines.append(
                 "not judged: whether a follower obeys a Heartbeat; mapped to AppendEntries, it would be"
             )

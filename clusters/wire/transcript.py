@@ -15,11 +15,12 @@ from crosswind.clusters.wire.confirmation import misfits
 from crosswind.clusters.wire.confirmation.samples import Samples
 from crosswind.clusters.wire.conversation import Conversation, DuplexConversation, Read
 from crosswind.clusters.wire.declaration import Declaration
-from crosswind.clusters.wire.decoders.call import Call, Decoder, Unreadable
+from crosswind.clusters.wire.decoders.call import Call, Decoder, UnknownFormat, Unreadable
 from crosswind.clusters.wire.interception import Interception
 from crosswind.clusters.wire.mapping import FieldMapping, Unclear
 from crosswind.clusters.wire.participants import Boots, Signatures, Voters
-from crosswind.clusters.wire.translation import translated
+from crosswind.clusters.wire.shared_ports import SharedPorts, UnknownConnection
+from crosswind.clusters.wire.translation import Library, translated
 
 # One gap is enough to make a recording incomplete. More only help to find the cause.
 _MAX_GAPS = 100
@@ -72,7 +73,6 @@ class Transcript:
     write:   gets each message and each gap
     names:   {what the capture calls a node, such as its address: the node}
     refusal: the first reason why the user must change the declaration
-    unreadable: the first traffic that could not be read. Its sender is "" if it may have been a client's
     interception: during a scenario, it learns of each message as soon as that is seen
     """
 
@@ -83,7 +83,9 @@ class Transcript:
         self.mapping = FieldMapping(declaration.raft)
         self.gaps: dict[tuple[str, str, str], Gap] = {}
         self.refusal: str | None = None
-        self.unreadable: Gap | None = None
+        self._unreadable: Gap | None = None
+        self.shared_ports = SharedPorts()
+        self._library = Library()
         self.voters = Voters(declaration)
         self.byte_count = 0
         self.call_count = 0
@@ -98,6 +100,12 @@ class Transcript:
         # The ports on which Raft's messages have come from callers that the proxy could not identify.
         self._anonymous_ports: set[int] = set()
         self._claim: _Claim | None = None
+
+    @property
+    def unreadable(self) -> Gap | None:
+        """Return the first traffic that could not be read. Its sender is "" if it may have been a client's."""
+        gaps = filter(None, [self._unreadable, *self.shared_ports.gaps])
+        return min(gaps, key=lambda gap: (not gap.sender, gap.time_ns), default=None)
 
     def note_start(self, node: str, time_ns: int) -> None:
         self._boots.note_start(node, time_ns)
@@ -157,6 +165,7 @@ class Transcript:
         """Yield the lines that complete what has been written so far. `notes` are shown with the mapping."""
         for connection in self._connections.values():
             yield from self._waiting(connection)
+        yield from self.shared_ports.gaps[:_MAX_GAPS]
         if self._bodies.operation_error:
             yield Gap(0, self._bodies.operation_error)
         misfit = self.misfit()
@@ -167,8 +176,14 @@ class Transcript:
             self.voters.current(),
             fixed_members=self._declaration.raft.fixed_members,
             tells_operations=bool(self._declaration.raft.operation) and not self._bodies.operation_error,
-            mapping=(*self.mapping.describe(), *self.voters.describe(), *notes),
-            membership_call=self.mapping.membership_call,
+            mapping=(
+                *self.mapping.describe(),
+                *self.shared_ports.describe(),
+                *self.voters.describe(),
+                *notes,
+            ),
+            # That library changes its members only by entries, which the rules see.
+            membership_call="" if self._library.is_used else self.mapping.membership_call,
             unread_field=self.mapping.unread_field,
             misfit=misfit or "",
             unseen_fields=misfits.unseen_fields(self._samples),
@@ -216,8 +231,12 @@ class Transcript:
         try:
             for call in connection.decoder.feed(is_reply, data):
                 self.call_count += 1
+                if call.prefix:
+                    self.shared_ports.note_raft(connection.number, connection.port, call.prefix)
                 for message in self._translate(connection, is_reply, time_ns, call):
                     self._read(connection, is_reply, time_ns, message)
+        except UnknownFormat as error:
+            self._note_unknown_format(connection, time_ns, error)
         except Unreadable as error:
             connection.decoder = None
             self._note_unreadable(connection, time_ns, error)
@@ -236,12 +255,12 @@ class Transcript:
     def _translate(self, connection: _Connection, is_reply: bool, time_ns: int, call: Call) -> list[Call]:
         functions = self._declaration.translations
         lacks_definition = bool(call.problem) and not call.metadata
-        if not functions or lacks_definition or self.mapping.ignores(call.name):
+        if self.mapping.ignores(call.name):
             return [call]
         try:
-            if messages := translated(functions, is_reply, call):
-                return messages
-        except Unclear as error:
+            if calls := [call] if lacks_definition else translated(functions, is_reply, call):
+                return [message for each in calls for message in self._library.translated(is_reply, each)]
+        except Unreadable as error:
             self._note_unreadable(connection, time_ns, error)
         return [replace(call, fields={}, problem="", is_ignored=True)]
 
@@ -255,8 +274,13 @@ class Transcript:
             if not is_reply and not self.mapping.ignores(call.name):
                 self._samples.add_other(connection.caller, call)
             return
+        self._library.note_message(call)
+        if not read.is_judged:
+            return
         if not is_reply:
             self._identify_caller(connection, read)
+        elif call.is_one_way and not connection.caller:
+            return  # The node that asked for this stream was gone before it began.
         if not connection.caller:
             reason = "a caller closed its connection before it could be identified"
             self.note_gap(time_ns, reason, receiver=connection.server)
@@ -276,9 +300,20 @@ class Transcript:
         else:
             self._write(self._message(connection, is_reply, read, time_ns, None))
 
+    def _note_unknown_format(self, connection: _Connection, time_ns: int, error: UnknownFormat) -> None:
+        if error.is_final:
+            connection.decoder = None
+        is_from_node = connection.caller or connection.port in self._anonymous_ports
+        if is_from_node and not self.shared_ports.is_full:
+            gap = Gap(time_ns, str(error), connection.caller, connection.server)
+            unknown = UnknownConnection(connection.port, error.first_bytes, gap)
+            self.shared_ports.note_unknown(connection.number, unknown)
+        else:
+            self._note_unreadable(connection, time_ns, error)
+
     def _note_unreadable(self, connection: _Connection, time_ns: int, error: Exception) -> None:
-        if self.unreadable is None or (connection.caller and not self.unreadable.sender):
-            self.unreadable = Gap(time_ns, str(error), connection.caller, connection.server)
+        if self._unreadable is None or (connection.caller and not self._unreadable.sender):
+            self._unreadable = Gap(time_ns, str(error), connection.caller, connection.server)
         if isinstance(error, Unclear):
             self.refusal = self.refusal or str(error)
         elif not connection.caller and connection.port not in self._anonymous_ports:

@@ -1,4 +1,4 @@
-"""Passes decoded calls through the user's `translate`, which knows the system's dialect and no transport."""
+"""Passes decoded calls through the user's `translate` and that of a library. Each knows a dialect, and no transport."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from crosswind.clusters.wire.decoders.call import Call
+from crosswind.clusters.wire.decoders.call import BODY, Call, Unreadable
+from crosswind.clusters.wire.dialects import etcd_raft
 from crosswind.clusters.wire.mapping import Unclear
 from crosswind.clusters.wire.vocabulary import CALLS
 from crosswind.system.raft import Translate
@@ -26,6 +27,54 @@ def translated(functions: Sequence[Translate], is_reply: bool, call: Call) -> li
     for translate in functions:
         calls = [message for earlier in calls for message in _apply(translate, is_reply, earlier)]
     return calls
+
+
+class Library:
+    """Applies the dialect of etcd-io/raft and raft-rs, unless a system's first message of Raft is in another."""
+
+    def __init__(self) -> None:
+        # The calls that have carried the library's messages.
+        self._carriers: set[str] = set()
+        self._is_ruled_out = False
+        self.is_used = False
+
+    def note_message(self, call: Call) -> None:
+        """Note a call that was read as Raft's. In another dialect, a client's data could look like a message."""
+        self.is_used = self.is_used or call.is_one_way
+        self._is_ruled_out = not self.is_used
+
+    def translated(self, is_reply: bool, call: Call) -> list[Call]:
+        """Return the library's messages in a call, or else that call. Raises Unreadable."""
+        if self._is_ruled_out or call.kind:
+            return [call]
+        name = name_of(call, is_reply)
+        fields = {BODY: call.unparsed} if call.unparsed else dict(call.fields)
+        if not call.is_translated:
+            fields.update(call.metadata)
+        try:
+            messages = etcd_raft.translate(name, fields)
+        except (ValueError, TypeError, KeyError, AttributeError):
+            raise _malformed(name) from None
+
+        if not isinstance(messages, list):
+            has_bytes = any(value and isinstance(value, bytes) for value in fields.values())
+            if call.is_one_way or (name in self._carriers and has_bytes and not call.is_error):
+                raise _malformed(name)
+            return [call]
+        if messages:
+            self._carriers.add(name)
+        elif not self._carriers:
+            return [call]  # A few numbers of any other protobuf may look like a proposal.
+        return [
+            Call("", call.channel, message, is_translated=True, kind=message.pop(_KIND), is_one_way=True)
+            for message in messages
+        ]
+
+
+def _malformed(name: str) -> Unreadable:
+    return Unreadable(
+        f"the call {name!r:.100} holds something else than a message of etcd-io/raft or raft-rs"
+    )
 
 
 def _apply(translate: Translate, is_reply: bool, call: Call) -> list[Call]:

@@ -35,19 +35,19 @@ _SUCCESS = Field(bool, "(is)?(success|successful|succeeded|succ|ok|accept|accept
 _PRE_VOTE = Field(bool, "(is)?prevote", False)
 _COMMIT = Field(int, "(leader)?commit(ted)?(index)?")
 _REPLIER = Field(object, "(voter|follower|sender|from|src)(id|name|addr|address)?", False)
+_GROUP = Field(object, "(raft)?(group|shard|region|partition)(id)?", False)
 _REQUEST = {
     "term": TERM,
     "sender": Field(object, "(leader|candidate|sender|from|src|node)(id|name|addr|address)?|id|addr", False),
-    "group": Field(object, "(raft)?(group|shard|region|partition)(id)?", False),
+    "group": _GROUP,
 }
 _VOTE = _REQUEST | {
     "last_log_index": Field(int, "last(log|entry)?index"),
     "last_log_term": Field(int, "last(log|entry)?term"),
     "is_pre_vote": _PRE_VOTE,
 }
-_VOTE_REPLY = {
-    "term": _REPLY_TERM,
-    "sender": _REPLIER,
+_REPLY = {"term": _REPLY_TERM, "sender": _REPLIER, "group": _GROUP}
+_VOTE_REPLY = _REPLY | {
     "vote_granted": Field(bool, f"(is)?(pre)?(vote)?grant(ed)?|voted?|{_SUCCESS.aliases}"),
     "is_pre_vote": _PRE_VOTE,
 }
@@ -65,20 +65,24 @@ FIELDS: dict[str, dict[str, Field]] = {
         "leader_commit": _COMMIT,
         "entries": Field(list, "(log)?(entries|entrys|entry)|logs?"),
     },
-    "AppendEntriesReply": {
-        "term": _REPLY_TERM,
-        "sender": _REPLIER,
+    "AppendEntriesReply": _REPLY
+    | {
         "success": _SUCCESS,
         "match_index": Field(int, "match(ed)?index", False),
     },
     # A call of its own that says who leads, and names no entry.
     "Heartbeat": _REQUEST | {"leader_commit": _COMMIT._replace(is_required=False)},
+    "HeartbeatReply": _REPLY,
     "InstallSnapshot": _REQUEST
     | {
         "last_included_index": Field(int, "last(included?|log|snapshot)?index|snap(shot)?(last)?index"),
         "last_included_term": Field(int, "last(included?|log|snapshot)?term|snap(shot)?(last)?term"),
     },
-    "InstallSnapshotReply": {"term": _REPLY_TERM, "success": _SUCCESS._replace(is_required=False)},
+    "InstallSnapshotReply": {
+        "term": _REPLY_TERM,
+        "group": _GROUP,
+        "success": _SUCCESS._replace(is_required=False),
+    },
     "Entry": {
         "term": Field(int, "(log|entry|current)?term"),
         "index": Field(int, "(log|entry)?index", False),
@@ -97,6 +101,8 @@ OUTCOMES = {
     "AppendEntriesReply": "success",
 }
 
+# The field in which a library's dialect passes on what the system has wrapped around the message.
+ENVELOPE = "envelope"
 # A field whose text is part of the call's name, as in {"type": "vote", …}.
 NAMING_FIELD = re.compile("(msg|message|rpc|vote)?(type|kind|method)|rpc")
 # A nested field whose parent is part of its name, as in {"prevLog": {"index": 7, "term": 2}}.

@@ -14,6 +14,7 @@ from typing import Any, Literal, get_args
 from crosswind._raft_messages import (
     AppendEntries,
     AppendEntriesReply,
+    HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
     Message,
@@ -219,7 +220,7 @@ def _kind_of(message: Message, request: Sent | None) -> Kind:
             return "pre-vote-reply" if answers_pre_vote else "vote-reply"
         case AppendEntries():
             return "append"
-        case AppendEntriesReply():
+        case AppendEntriesReply() | HeartbeatReply():
             return "append-reply"
         case InstallSnapshot():
             return "snapshot"

@@ -1,4 +1,4 @@
-"""Finds calls that are read as another of the paper's, or as none."""
+"""Finds calls that are read as another of the paper's, as none, or as those of one group."""
 
 from __future__ import annotations
 
@@ -6,8 +6,17 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
-from crosswind.clusters.wire.confirmation.samples import Misfit, Sample, Samples, has_occurred, show
+from crosswind.clusters.wire.confirmation.samples import (
+    Misfit,
+    Sample,
+    Samples,
+    has_occurred,
+    show,
+    unread_paths,
+    varies_on_a_link,
+)
 from crosswind.clusters.wire.remedy import PLACEHOLDER, Remedy
+from crosswind.clusters.wire.vocabulary import ENVELOPE
 
 # {a request: the fields that no reply to it needs}
 _REQUEST_FIELDS = {
@@ -32,6 +41,21 @@ def unread_election(samples: Samples) -> Iterator[Misfit]:
             "several nodes led, but no call is read as RequestVote; it may be among those read as AppendEntries",
             Remedy(computed={PLACEHOLDER: {"call": '"RequestVote"'}}),
         )
+
+
+def unread_groups(samples: Samples) -> Iterator[Misfit]:
+    """Find a field around a library's message, of which several values have an election and a log of their own."""
+    votes = samples.of_kind("RequestVote")
+    for path in unread_paths(votes):
+        if not path.startswith(f"{ENVELOPE}.") or not varies_on_a_link(path, samples.messages):
+            continue
+        values = {vote.fields.get(path) for vote in votes}
+        for kind in ("RequestVoteReply", "AppendEntries", "AppendEntriesReply"):
+            values &= {sample.fields.get(path) for sample in samples.of_kind(kind)}
+        if len(values) > 1:
+            reason = f"{path} seems to tell several Raft groups apart (if not, map it to None)"
+            yield Misfit(reason, Remedy(fields={path: "group"}))
+            return
 
 
 def replies_read_as_requests(samples: Samples) -> Iterator[Misfit]:

@@ -11,6 +11,7 @@ from crosswind.system.raft import Raft
 
 # The checks of a stage rely on what the earlier stages have confirmed.
 _STAGES = (
+    (kinds.unread_groups,),
     (kinds.unread_election, kinds.replies_read_as_requests),
     (
         outcomes.misread_outcomes,

@@ -13,6 +13,7 @@ from crosswind.clusters.wire.decoders.call import STATUS, Call
 from crosswind.clusters.wire.mapping import Plan, naming_fields
 from crosswind.clusters.wire.remedy import Remedy, literal, lookup
 from crosswind.clusters.wire.translation import name_of
+from crosswind.clusters.wire.vocabulary import ENVELOPE
 
 # So many messages are kept of elections, of the time before the first entry, and of the time after it. A few would show
 # most misfits. More cost memory, but tell a field that is constant from one that seldom changes.
@@ -103,6 +104,9 @@ class Samples:
 
         self._shapes.add(shape)
         fields = {path: _shortened(value) for path, value in read.mapped.fields.items()}
+        if call.is_one_way:  # Without its definition, even a text in an envelope is bytes.
+            labels = call.fields.get(ENVELOPE, {})
+            fields |= {f"{ENVELOPE}.{name}": label for name, label in labels.items()}
         if STATUS in call.metadata:
             fields[STATUS] = call.metadata[STATUS]
         is_return = (receiver, sender, type(body)) in self._links

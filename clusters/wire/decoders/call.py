@@ -20,6 +20,21 @@ class Unreadable(Exception):
     """Raised with the reason why traffic cannot be read."""
 
 
+class UnknownFormat(Unreadable):
+    """Raised if a connection begins like no known format.
+
+    is_final: False if these bytes may still turn out to be a prefix, so that the decoder takes more
+    """
+
+    def __init__(self, first_bytes: bytes, *, is_final: bool) -> None:
+        super().__init__(
+            "the format is none of gRPC, JSON over HTTP, net/rpc and hashicorp/raft; read it with Raft(decode=…),"
+            " or name Raft's port with Raft(port=…)"
+        )
+        self.first_bytes = first_bytes
+        self.is_final = is_final
+
+
 @dataclass(slots=True)
 class Call:
     """A request or a reply.
@@ -31,11 +46,14 @@ class Call:
     is_error:   whether the reply reports that the call failed
     problem:    why this one message has no fields, although the connection can be read further
     metadata:   what HTTP tells besides the fields
+    unparsed:   a message of gRPC whose definition is not known
+    prefix:     the bytes with which the caller has chosen this protocol on a port that has several
 
     The rest is set by the translation:
     is_translated: whether it has changed the fields
     kind:          which of the paper's messages this is, if it has said so
     is_ignored:    whether it has found no message. The call then only keeps the requests and replies in step
+    is_one_way:    whether it is a library's message, to which the transport's reply is only a receipt
     """
 
     name: str
@@ -49,6 +67,9 @@ class Call:
     is_translated: bool = False
     kind: str | None = None
     is_ignored: bool = False
+    is_one_way: bool = False
+    unparsed: bytes = b""
+    prefix: bytes = b""
 
 
 class Typed:

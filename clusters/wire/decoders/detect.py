@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from crosswind.clusters.wire.decoders.call import Call, Decoder, Unreadable, check_size
+from crosswind.clusters.wire.decoders.call import Call, Decoder, UnknownFormat, Unreadable, check_size
 from crosswind.clusters.wire.decoders.gob import NetRpc
 from crosswind.clusters.wire.decoders.grpc import Grpc
 from crosswind.clusters.wire.decoders.hashicorp import Hashicorp
@@ -19,8 +19,10 @@ if TYPE_CHECKING:
 _FIRST_BYTES = 14
 # How HTTP, hashicorp/raft and gob may begin. A shorter message of any other format must not go unnoticed.
 _KNOWN_BEGINNING = re.compile(
-    rb"[A-Z]{0,7}|[A-Z]{3,7} ([/h*].*)?|[\x00-\x04][\x81-\x8f].*|.([\x7f\xff].*)?", re.DOTALL
+    rb"[A-Z]{0,7}|[A-Z]{3,7} ([/h*].*)?|.?[\x00-\x04]([\x81-\x8f].*)?|.([\x7f\xff].*)?", re.DOTALL
 )
+# A call's number, a map, and a key. Consul's and Nomad's other RPCs look alike, but have `Seq` and `ServiceMethod`.
+_HASHICORP = re.compile(rb"(?P<prefix>.{0,8}?)[\x00-\x04][\x81-\x8f][\xa1-\xbf](?!Se)[A-Z]", re.DOTALL)
 
 
 class AnyFormat:
@@ -54,11 +56,9 @@ class AnyFormat:
             return NetRpc(over_http=False)
         if re.match(rb"[A-Z]{3,7} (/|http)", first):
             return JsonOverHttp()
-        if re.match(rb"[\x00-\x04][\x81-\x8f][\xa1-\xbf][A-Z]", first):  # a call's number, a map, and a key
-            return Hashicorp()
-        if first.startswith(b"\x16\x03"):
+        is_final = len(first) == _FIRST_BYTES
+        if is_final and (match := _HASHICORP.match(first)):
+            return Hashicorp(match["prefix"])
+        if b"\x16\x03" in first[:3]:  # It may follow a prefix too.
             raise Unreadable("the connection is encrypted with TLS; turn TLS off between the nodes")
-        raise Unreadable(
-            "the format is none of gRPC, JSON over HTTP, net/rpc and hashicorp/raft; read it with Raft(decode=…),"
-            " or name Raft's port with Raft(port=…)"
-        )
+        raise UnknownFormat(first, is_final=is_final)

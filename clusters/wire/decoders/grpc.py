@@ -109,7 +109,7 @@ class Grpc:
                 )
             else:
                 problem = f'gRPC\'s {stream.path!r:.100} needs its definition, as in Raft("raft.proto")'
-                yield Call(name, stream_id, problem=problem)
+                yield Call(name, stream_id, problem=problem, unparsed=message)
         check_size(end)
 
 

@@ -22,9 +22,11 @@ _MAX_ITEMS = 2**16
 
 
 class Hashicorp:
-    """The decoder of one connection."""
+    """The decoder of one connection. `prefix` is what the caller sends before its first request."""
 
-    def __init__(self) -> None:
+    def __init__(self, prefix: bytes = b"") -> None:
+        self._prefix = prefix
+        self._unread_prefix = prefix
         # Go's library writes bytes as texts, so texts need not be UTF-8.
         self._unpackers = [
             msgpack.Unpacker(raw=True, max_buffer_size=MAX_MESSAGE_BYTES, max_array_len=_MAX_ITEMS)
@@ -39,6 +41,9 @@ class Hashicorp:
     def feed(self, is_reply: bool, data: bytes) -> Iterator[Call]:
         if self._is_in_snapshot and not is_reply:
             return
+        if not is_reply:
+            data = data.removeprefix(self._unread_prefix)
+            self._unread_prefix = b""
         unpacker = self._unpackers[is_reply]
         try:
             unpacker.feed(data)
@@ -66,7 +71,7 @@ class Hashicorp:
         self._is_in_snapshot = name == "InstallSnapshot"
         self._request_count += 1
         self._unanswered.append((name, self._request_count))
-        return Call(name, self._request_count, fields)
+        return Call(name, self._request_count, fields, prefix=self._prefix)
 
     def _reply(self, error: object, value: object) -> Call:
         if not self._unanswered:

@@ -1,4 +1,4 @@
-"""Decodes JSON in the bodies of HTTP/1. A body may be compressed, and may hold any number of objects."""
+"""Decodes the bodies of HTTP/1. One may be compressed, and hold any number of JSON objects or etcd's stream."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl
 
 import h11
 
+from crosswind.clusters.wire.decoders import rafthttp
 from crosswind.clusters.wire.decoders.call import BODY, QUERY, STATUS, Call, Unreadable
 from crosswind.clusters.wire.decoders.json_body import Decompressor, JsonObjects
 
@@ -24,7 +25,9 @@ class _Reading:
         self.call = call
         self.parser = h11.Connection(h11.CLIENT if answers else h11.SERVER)
         if answers:
-            self.parser.send(answers)
+            self.parser.send(_HEAD if answers.method == b"HEAD" else _GET)
+        self._answers = answers
+        self._etcd_body: rafthttp.EtcdBody | None = None
         self._objects = JsonObjects()
         self._decompressor: Decompressor | None = None
         self._ends_with_connection = False
@@ -36,10 +39,13 @@ class _Reading:
             self._decompressor = Decompressor()
         if isinstance(head, h11.Request):
             self.call.name, _, query = head.target.decode("latin-1").partition("?")
+            self._etcd_body = rafthttp.body_of(head, is_reply=False)
             if query:
                 self.call.metadata = {QUERY: dict(parse_qsl(query, keep_blank_values=True))}
         else:
             self.call.is_error = head.status_code >= 300
+            if self._answers and not self.call.is_error:
+                self._etcd_body = rafthttp.body_of(self._answers, is_reply=True)
             self.call.metadata = {STATUS: head.status_code}
             self._ends_with_connection = headers.keys().isdisjoint({b"content-length", b"transfer-encoding"})
 
@@ -49,6 +55,10 @@ class _Reading:
         data = bytes(piece.data)
         if self._decompressor:
             data = self._decompressor.feed(data)
+        if self._etcd_body:
+            for message in self._etcd_body.feed(data):
+                yield Call(rafthttp.CALL, head.channel, message, is_one_way=True)
+            return
         for fields in self._objects.feed(data):
             self._is_empty = False
             yield Call(
@@ -65,7 +75,7 @@ class _Reading:
 
     def end(self) -> Iterator[Call]:
         yield from self._other_bytes()
-        if self._is_empty:
+        if self._is_empty and not self._etcd_body:
             yield self.call
 
     def _other_bytes(self) -> Iterator[Call]:
@@ -90,7 +100,7 @@ class JsonOverHttp:
             while not isinstance(event := _next_event(reading.parser), h11.EndOfMessage):
                 if isinstance(event, h11.Request):
                     reading.begin(event)
-                    self._unanswered.append((reading.call, _HEAD if event.method == b"HEAD" else _GET))
+                    self._unanswered.append((reading.call, event))
                 elif isinstance(event, h11.Response):
                     reading.begin(event)
                 elif isinstance(event, h11.Data):
