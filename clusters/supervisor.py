@@ -15,13 +15,13 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import os
 import signal
 from collections.abc import Collection, Sequence
 from threading import Thread
 from typing import TYPE_CHECKING, Any
 
-from crosswind.clusters.container.leftovers import remove_after_kill
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import pipe, scratch
 from crosswind.clusters.machine.addresses import Pair, lease, remove_store_sockets
@@ -30,7 +30,6 @@ from crosswind.clusters.machine.host import check_limits
 from crosswind.clusters.machine.pipe import Tell
 from crosswind.clusters.process.processes import Processes
 from crosswind.clusters.process.verbs import ProcessVerbs
-from crosswind.clusters.proxies.gate import AdvanceReport
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.clusters.proxies.listeners import Doors, texts
 from crosswind.clusters.proxies.listeners import lease as lease_doors
@@ -40,6 +39,7 @@ from crosswind.clusters.proxies.tapping import Tapping
 
 if TYPE_CHECKING:
     from crosswind._records import CallReports, CutReports
+    from crosswind.clusters.proxies.gate import AdvanceReport
     from crosswind.clusters.proxies.lock_waits import LockWaits
 
 
@@ -176,9 +176,14 @@ class Supervisor(Tapping, ProcessVerbs):
         """Begin to copy the traffic between these nodes, on the links or else in the relays."""
         (self._network or self._relays).capture_between(nodes, self._capture)
 
-    async def take_capture(self, orders: Orders | None = None) -> Batch:
+    async def take_capture(self, orders: Orders | None = None, wait_s: float = 0.0) -> Batch:
+        """Obey the orders, and return the next batch. If that would be empty, first wait up to `wait_s` for traffic."""
         self._capture.obey(orders)
+        await self._capture.wait(wait_s)
         return self._capture.take()
+
+    async def end_capture_wait(self) -> None:
+        self._capture.end_wait()
 
     async def hold_steps(
         self, workers: list[str], servers: dict[str, tuple[str, int]], pid: int, unwatched: Sequence[int] = ()
@@ -368,6 +373,8 @@ async def main(project: str | None) -> None:
     os.chdir("/")
     said_goodbye = serving.result()  # Without a goodbye, the harness was killed, and has not cleaned up.
     if project and not said_goodbye:
+        from crosswind.clusters.container.leftovers import remove_after_kill
+
         # Clear the directories in a thread meanwhile, because the removal of the project may have to wait for a
         # Compose command that was still creating it when the harness was killed.
         Thread(target=scratch.clear, args=(scratch.UNMOUNTED_WITHIN_S, harness)).start()
@@ -375,7 +382,16 @@ async def main(project: str | None) -> None:
     scratch.clear(0.0 if said_goodbye else scratch.UNMOUNTED_WITHIN_S, harness)
 
 
+def _tune_memory() -> None:
+    # No collection needs to scan the modules again, not even the one at the exit.
+    gc.freeze()
+    # Each read of a socket or a pipe allocates a large buffer. glibc maps and unmaps every one of them, which costs
+    # more than the read, until it has once freed a larger block (M_MMAP_THRESHOLD in man 3 mallopt).
+    bytes(pipe.LINE_BYTES)
+
+
 if __name__ == "__main__":
+    _tune_memory()
     arguments = argparse.ArgumentParser()
     arguments.add_argument("--project")
     asyncio.run(main(**vars(arguments.parse_args())))

@@ -16,7 +16,8 @@ from crosswind.harness.protocols import Cluster
 
 STATUS_INTERVAL_S = 0.25
 WORKERS_INTERVAL_S = 1.0
-LOOP_TICK_S = 0.02
+# The lag of the loop is only shown in the report, and decides no verdict. So a coarse sample is enough.
+LOOP_TICK_S = 0.1
 
 
 class Watch:

@@ -154,6 +154,21 @@ def _occupy(book: Book) -> dict[Pair, socket.socket]:
     return listeners
 
 
+def accepts_at_once(address: Address) -> bool:
+    """Return whether a connection to a loopback address succeeds without any wait. False proves nothing.
+
+    Linux completes such a handshake within `connect`. This costs a fraction of a connection through asyncio.
+    """
+    host, _ = address
+    if not host.startswith("127."):
+        return False
+    with socket.socket() as probe:
+        probe.setblocking(False)
+        probe.connect_ex(address)
+        # A second call reports the outcome of the first.
+        return probe.connect_ex(address) in (0, errno.EISCONN)
+
+
 def listen(address: Address) -> socket.socket:
     """Return a non-blocking listener. Raises OSError, which names the address."""
     listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM)

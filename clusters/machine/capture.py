@@ -6,6 +6,7 @@ During a scenario, it also gives `Orders`. Bytes then pass only once the harness
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import math
@@ -67,6 +68,7 @@ class Capture:
         self._has_overflowed = False
         self._is_intercepting = False
         self._open_connections: dict[int, Captured] = {}
+        self._waiter: asyncio.Future[None] | None = None
 
     def open(self, caller: str, server: str, port: int, *, reports_passing: bool = True) -> Captured:
         """Begin to capture a connection. `caller` is "" if it is not known."""
@@ -115,6 +117,25 @@ class Capture:
                 self._has_overflowed = True
                 return
         self._batches[-1] += _HEADER.pack(kind, connection, is_reply, self._now_ns(), len(payload)) + payload
+        if self._waiter:
+            self.end_wait()
+
+    async def wait(self, timeout_s: float) -> None:
+        """Wait until there is an event to take, until `end_wait`, or until the timeout."""
+        if self._batches[0] or not timeout_s:
+            return
+        loop = asyncio.get_running_loop()
+        self._waiter = loop.create_future()
+        timer = loop.call_later(timeout_s, self.end_wait)
+        try:
+            await self._waiter
+        finally:
+            timer.cancel()
+            self._waiter = None
+
+    def end_wait(self) -> None:
+        if self._waiter and not self._waiter.done():
+            self._waiter.set_result(None)
 
     def take(self) -> Batch:
         """Remove the oldest events, and return them."""

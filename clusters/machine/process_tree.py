@@ -59,6 +59,12 @@ def descendants(root: int) -> Tree:
     return {pid: parent for pid, parent in family([root]).items() if pid != root}
 
 
+def children(parent: int) -> list[int]:
+    if _LISTS_CHILDREN:
+        return _children(parent)
+    return [pid for pid, entry in table().items() if entry.parent == parent]
+
+
 def family(roots: Iterable[int]) -> Tree:
     """Return the processes in `roots` and their descendants. Use this if no reaper (reaper.py) adopts their orphans.
 
@@ -175,7 +181,7 @@ def _stat(directory: str) -> list[bytes]:
     return _read(f"{directory}/stat").rpartition(b")")[2].split()
 
 
-# These two avoid pathlib, which takes several times as long.
+# These two avoid pathlib and file objects, which take several times as long.
 
 
 def _list(directory: str) -> list[str]:
@@ -187,8 +193,14 @@ def _list(directory: str) -> list[str]:
 
 def _read(path: str) -> bytes:
     try:
-        with open(path, "rb", buffering=0) as file:  # noqa: PTH123
-            return file.read()
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            content = b""
+            while piece := os.read(descriptor, 4096):
+                content += piece
+            return content
+        finally:
+            os.close(descriptor)
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return b""
 

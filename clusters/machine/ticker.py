@@ -13,7 +13,6 @@ The supervisor, which forwards all messages between nodes, logs its own delays (
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import sys
@@ -22,10 +21,12 @@ import time
 from pathlib import Path
 from typing import TextIO
 
-from crosswind.clusters.machine.process_tree import descendants
+from crosswind.clusters.machine.process_tree import children
 
 PERIOD_NS = 5_000_000
 REPORTED_LAG_NS = 5_000_000
+# A timer of an event loop costs several times the CPU of a sleep (benchmarks/scenarios/cpu.py), so it runs less often.
+LOOP_PERIOD_NS = 25_000_000
 SYNC_PERIOD_S = 0.1
 NORMAL_SYNC_NS = 20_000_000
 LOOK_NS = 250_000_000
@@ -63,10 +64,17 @@ def main(path: Path) -> None:
 
 async def time_this_loop(path: Path, now_ns: int) -> None:
     """Log how late this process' event loop runs timers, until cancelled. `now_ns` is CLOCK_MONOTONIC at the call."""
+    import asyncio  # The ticker's own process starts twice as fast without it.
+
     with path.open("a", buffering=1) as file:
         while True:
-            await asyncio.sleep(PERIOD_NS / 1e9)
-            now_ns = _report(file, now_ns + PERIOD_NS)
+            began_ns = now_ns
+            await asyncio.sleep(LOOP_PERIOD_NS / 1e9)
+            now_ns = time.monotonic_ns()
+            if now_ns - began_ns > LOOP_PERIOD_NS + REPORTED_LAG_NS:
+                # The stall may have begun at any time of the sleep. Counting from its start also makes up for the
+                # short stalls that fall between two timers.
+                _report(file, began_ns + PERIOD_NS)
 
 
 def _cpu_waits_ns() -> dict[str, int]:
@@ -76,11 +84,8 @@ def _cpu_waits_ns() -> dict[str, int]:
         # The supervisor's children are reapers (reaper.py), and one of them is our parent.
         _, _, reaper_stat = Path(f"/proc/{os.getppid()}/stat").read_text().rpartition(")")
         _state, reaper_parent, *_ = reaper_stat.split()
-        supervisor = int(reaper_parent)
-        tree = descendants(supervisor)
-        for pid, parent in tree.items():
-            is_child_of_reaper = tree.get(parent) == supervisor  # Such a child is a node's main process.
-            if is_child_of_reaper:
+        for reaper in children(int(reaper_parent)):
+            for pid in children(reaper):
                 with contextlib.suppress(OSError):  # it has ended
                     # The first number is the time on a CPU, and the second is the time spent waiting for one.
                     waits_ns[str(pid)] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[1])

@@ -72,7 +72,7 @@ def _kill_children(command: int | None) -> None:
     # pid 1 there, so its exit makes the kernel kill all others.
     if os.readlink("/proc/self") != str(os.getpid()):  # noqa: PTH115
         sys.exit(1)
-    for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208
+    for pid in _possible_children():
         try:
             with open(f"/proc/{pid}/stat", "rb") as stat:  # noqa: PTH123
                 # The state and the parent follow the program's name, which is in brackets.
@@ -82,6 +82,15 @@ def _kill_children(command: int | None) -> None:
                     os.kill(int(pid), signal.SIGKILL)
         except OSError:
             continue
+
+
+def _possible_children() -> list[str]:
+    """Return the pids of our children, or those of all processes if the kernel does not list children."""
+    try:
+        with open("/proc/thread-self/children") as children:  # noqa: PTH123
+            return children.read().split()
+    except OSError:
+        return list(filter(str.isdigit, os.listdir("/proc")))  # noqa: PTH208
 
 
 if __name__ == "__main__":

@@ -61,7 +61,11 @@ class Supervised(HasDisks):
     async def _record(self, recorder: RaftRecorder) -> None:
         """Begin to record Raft's messages. The links must be open, and no node may have started."""
         await self._ask("capture", nodes=recorder.nodes)
-        recorder.start(partial(self._ask, "take_capture", timeout_s=60.0))
+        assert self._supervision is not None
+        recorder.start(
+            partial(self._ask, "take_capture", timeout_s=60.0),
+            end_wait=partial(self._supervision.notify, "end_capture_wait"),
+        )
         self._raft_links = recorder
 
     @property

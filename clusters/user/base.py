@@ -23,6 +23,7 @@ from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import Source
 from crosswind.clusters.logs.follower import LogFollower
 from crosswind.clusters.logs.settings import LogSettings
+from crosswind.clusters.machine.addresses import accepts_at_once
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.open_files import written_outside
 from crosswind.clusters.user.actions import actions_of
@@ -580,6 +581,7 @@ class Described(ABC):
 async def accepts(node: Node) -> bool:
     """Return True if all ports accept connections; raises OSError otherwise."""
     for address in node.listen.values():
-        _, writer = await asyncio.open_connection(address.host, address.port)
-        writer.close()
+        if not accepts_at_once((address.host, address.port)):
+            _, writer = await asyncio.open_connection(address.host, address.port)
+            writer.close()
     return True

@@ -32,6 +32,7 @@ class Parcel:
     def release(self) -> None:
         if self.state == "waiting":
             self.state = "released"
+            self.interception.on_orders()
 
     def reset_connection(self) -> None:
         self.interception.reset(self.connection)
@@ -41,9 +42,15 @@ class Parcel:
 
 
 class Interception:
-    """The parcels that have not arrived yet, and what the proxies must do about them."""
+    """The parcels that have not arrived yet, and what the proxies must do about them.
 
-    def __init__(self, on_parcel: Callable[[Parcel], None]) -> None:
+    on_orders: is called when `take_orders` has something new for the proxies
+    """
+
+    def __init__(
+        self, on_parcel: Callable[[Parcel], None], on_orders: Callable[[], None] = lambda: None
+    ) -> None:
+        self.on_orders = on_orders
         self._on_parcel = on_parcel
         # {connection: its parcels, oldest first}
         self._parcels: dict[int, list[Parcel]] = {}
@@ -71,10 +78,12 @@ class Interception:
 
     def reset(self, connection: int) -> None:
         self._resets.append(connection)
+        self.on_orders()
         self.note_closed(connection)
 
     def disconnect_caller(self, connection: int) -> None:
         self._disconnects.append(connection)
+        self.on_orders()
 
     def take_orders(self) -> Orders:
         """Return what the proxies must do before they give the next batch."""

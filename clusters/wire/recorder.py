@@ -7,6 +7,7 @@ import contextlib
 import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,8 @@ _FILE = Path(MESSAGES_FILE).name
 _INTERVAL_S = 0.05
 # During a scenario, each message waits for the next request. So this interval adds to the delay of the links.
 _INTERCEPTING_INTERVAL_S = 0.005
+# While the nodes are silent, a request waits this long for traffic. A leader's silence shows that much later.
+_MAX_WAIT_S = 0.2
 # The rules hold a whole recording in memory, so that of a long run ends at this size.
 MAX_STORED_BYTES = 2**28
 # If nodes have sent only unreadable traffic for this long, it is probably Raft's. Otherwise it would still be a gap.
@@ -45,13 +48,22 @@ class RaftRecorder:
         self._failed_take: Callable[..., Awaitable[Any]] | None = None
         self._following: asyncio.Task[None] | None = None
         self._reading = asyncio.Lock()
+        self._end_wait: Callable[[], None] | None = None
+        self._is_waiting = False
+        # How many callers want the lock. No request waits for traffic meanwhile.
+        self._reader_count = 0
 
     @property
     def voters(self) -> tuple[str, ...]:
         return self.transcript.voters.current()
 
-    def start(self, take: Callable[..., Awaitable[Any]]) -> None:
-        """Begin to record. `take` returns the next batch of a capture. During a scenario, it gets `orders`."""
+    def start(self, take: Callable[..., Awaitable[Any]], end_wait: Callable[[], None] | None = None) -> None:
+        """Begin to record.
+
+        take:     returns the next batch of a capture. During a scenario, it gets `orders`
+        end_wait: makes `take` return at once. If it is given, `take` may get `wait_s`, the time to wait for traffic
+        """
+        self._end_wait = end_wait
         self._path.write_bytes(b"")
         self._take = take
         self._following = asyncio.create_task(self._follow())
@@ -68,7 +80,7 @@ class RaftRecorder:
 
     async def intercept(self, on_parcel: Callable[[Parcel], None]) -> None:
         async with self.paused():
-            self.transcript.interception = Interception(on_parcel)
+            self.transcript.interception = Interception(on_parcel, self._stop_waiting)
         # The proxies have let the messages pass that they saw before these first orders.
         await self.catch_up()
 
@@ -140,7 +152,7 @@ class RaftRecorder:
     async def paused(self) -> AsyncIterator[None]:
         """Read all traffic up to now, and no more until the block ends."""
         await self.catch_up()
-        async with self._reading:
+        async with self._locked():
             yield
 
     async def save(self, into: Path) -> None:
@@ -156,29 +168,64 @@ class RaftRecorder:
                 _append(into / _FILE, [*self._lines, *self.transcript.last_lines()])
 
     async def _follow(self) -> None:
+        has_more = False
         while self._take:
-            await asyncio.sleep(_INTERCEPTING_INTERVAL_S if self.transcript.interception else _INTERVAL_S)
-            await self.catch_up()
+            if not has_more:
+                await asyncio.sleep(_INTERCEPTING_INTERVAL_S if self.transcript.interception else _INTERVAL_S)
+            async with self._reading:
+                has_more = await self._read_batch(may_wait=not self._reader_count)
 
     async def _catch_up(self) -> None:
-        now_ns = time.monotonic_ns()
-        async with self._reading:
+        async with self._locked():
+            # A request that was under way had older orders, so at least one more must follow.
+            now_ns = time.monotonic_ns()
             while self._take and self.transcript.until_ns < now_ns:
-                try:
-                    self.transcript.feed(await self._next_batch(self._take))
-                    self._store()
-                except Exception as error:
-                    # Bytes are missing now, so no later ones can be decoded.
-                    self._failed_take = self._take
-                    self._take = None
-                    self.transcript.note_gap(self.transcript.until_ns, f"the recording ended early: {error}")
-                    if not isinstance(error, ClusterError | OSError):
-                        raise
+                await self._read_batch(may_wait=False)
 
-    async def _next_batch(self, take: Callable[..., Awaitable[Any]]) -> Any:
+    @contextlib.asynccontextmanager
+    async def _locked(self) -> AsyncIterator[None]:
+        """Take the lock from `_follow`, which may hold it while it waits for traffic."""
+        self._reader_count += 1
+        self._stop_waiting()
+        try:
+            async with self._reading:
+                yield
+        finally:
+            self._reader_count -= 1
+
+    def _stop_waiting(self) -> None:
+        if self._is_waiting and self._end_wait:
+            self._is_waiting = False
+            self._end_wait()
+
+    async def _read_batch(self, *, may_wait: bool) -> bool:
+        """Read and store the next batch. Return whether another one is ready."""
+        if self._take is None:
+            return False
+        try:
+            batch = await self._next_batch(self._take, may_wait)
+            self.transcript.feed(batch)
+            self._store()
+        except Exception as error:
+            # Bytes are missing now, so no later ones can be decoded.
+            self._failed_take = self._take
+            self._take = None
+            self.transcript.note_gap(self.transcript.until_ns, f"the recording ended early: {error}")
+            if not isinstance(error, ClusterError | OSError):
+                raise
+            return False
+        return bool(batch["has_more"])
+
+    async def _next_batch(self, take: Callable[..., Awaitable[Any]], may_wait: bool) -> Any:
         if interception := self.transcript.interception:
-            return await take(orders=interception.take_orders())
-        return await take()
+            take = partial(take, orders=interception.take_orders())
+        if not (may_wait and self._end_wait):
+            return await take()
+        self._is_waiting = True
+        try:
+            return await take(wait_s=_MAX_WAIT_S)
+        finally:
+            self._is_waiting = False
 
     def _store(self) -> None:
         if self._lines and not self._is_full and _append(self._path, self._lines) > MAX_STORED_BYTES:

@@ -21,6 +21,8 @@ from crosswind.clusters.proxies.socket_watch.owners import Owners
 
 # The time between two surveys.
 SURVEY_S = 0.25
+# The same, while no link has a fault and no node opens a socket. Only an old socket that is used late can be news then.
+IDLE_SURVEY_S = 2.0
 # (the shortest pause between samples, their largest share of a core), while a link has a fault and otherwise.
 CLOSELY = (0.001, 0.2)
 LOOSELY = (0.1, 0.02)
@@ -48,6 +50,7 @@ class Bypasses:
         self._listeners: dict[Address, str] = {}
         self._unix_owners: dict[str, str] = {}  # {Unix socket's name: node}
         self._socket_owners: dict[int, str | None] = {}  # {inode: node}, since the last survey
+        self._surveyed_s = 0.0
         self._hidden_since_s: dict[tuple[int, str], float] = {}  # {(pid, node): since when}
         # For each listener on a port that the system's class does not declare: the closed connections that the kernel
         # listed already when the listener was first seen.
@@ -64,14 +67,24 @@ class Bypasses:
         next_survey_s = 0.0
         while True:
             began_s = time.process_time()
-            is_survey_due = time.monotonic() >= next_survey_s
-            if is_survey_due:
+            is_close = harmed() and not self._messages
+            if time.monotonic() >= next_survey_s:
                 next_survey_s = time.monotonic() + SURVEY_S
-            self.look(survey=is_survey_due)
+                if is_close or not self._is_idle():
+                    self.look()
+            elif is_close:
+                self.look(survey=False)
 
-            min_pause_s, cpu_share = CLOSELY if harmed() and not self._messages else LOOSELY
+            min_pause_s, cpu_share = CLOSELY if is_close else LOOSELY
             cpu_s = time.process_time() - began_s
             await asyncio.sleep(min(0.5, max(min_pause_s, cpu_s / cpu_share)))
+
+    def _is_idle(self) -> bool:
+        """Return whether a recent survey has seen all sockets that the nodes have now."""
+        if time.monotonic() - self._surveyed_s >= IDLE_SURVEY_S:
+            return False
+        self._note_hidden()  # This also lists the processes anew.
+        return not self._note_new_sockets()
 
     def look(self, *, survey: bool = True, ended: bool = False) -> None:
         """Sample the nodes' sockets once, and record the traffic that bypasses the links.
@@ -82,12 +95,8 @@ class Bypasses:
         try:
             if survey:
                 self._survey()
-            # Note the owners of sockets first, because a short connection may close while the connections are listed.
-            owners = self._owners.glance()  # {inode: node} for the sockets of the known processes
-            has_new_sockets = not owners.items() <= self._socket_owners.items()
             # Without a new socket there is no new connection, so the slow listing can be skipped between surveys.
-            if survey or has_new_sockets:
-                self._socket_owners |= owners
+            if survey or self._note_new_sockets():
                 self._sample_unix()
                 self._sample_tcp()
             if ended:
@@ -98,6 +107,16 @@ class Bypasses:
                 f"the nodes' sockets cannot be watched ({error});"
                 " load the kernel modules tcp_diag, udp_diag and unix_diag"
             )
+
+    def _note_new_sockets(self) -> bool:
+        """Note the owners of the known processes' sockets, and return whether a socket is new.
+
+        This comes before the connections are listed, because a short connection may close meanwhile.
+        """
+        owners = self._owners.glance()
+        has_new_sockets = not owners.items() <= self._socket_owners.items()
+        self._socket_owners |= owners
+        return has_new_sockets
 
     def _note_hidden(self) -> None:
         now_s = time.monotonic()
@@ -113,13 +132,14 @@ class Bypasses:
 
     def _survey(self) -> None:
         """List the sockets at which nodes listen. Those for datagrams count as bypasses at once."""
-        self._note_hidden()
+        self._surveyed_s = time.monotonic()
         tcp_listeners = sockets.tcp(sockets.LISTENING)
         udp_sockets = list(sockets.udp())
         unix_sockets = list(sockets.unix())
-        self._socket_owners = {}
+        self._note_hidden()  # This also lists the processes anew.
         inodes = [end.inode for end in tcp_listeners + udp_sockets] + [end.inode for end in unix_sockets]
-        owners = self._find_owners(inodes)
+        owners: dict[int, str | None] = dict.fromkeys(inodes) | self._owners.glance()
+        self._socket_owners = owners
         self._survey_tcp(tcp_listeners, owners)
         self._survey_udp(udp_sockets, owners)
         self._survey_unix(unix_sockets, owners)
