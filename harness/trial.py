@@ -35,6 +35,7 @@ from crosswind.harness.injection.unsynced import ignored_losses, without_loss
 from crosswind.harness.planning.plan import Plan, Planner
 from crosswind.harness.planning.time_budget import SLOW_START_S
 from crosswind.harness.protocols import Clients, Cluster
+from crosswind.harness.stuck_nodes import HasThreads, save_threads, stuck_nodes
 from crosswind.harness.watch import Watch
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.does import declared
@@ -203,6 +204,7 @@ class Trial:
         self._show = show
         self._stop_reason: str | None = None
         self._ran_out_of_time = False
+        self._are_node_facts_final = False
         self._progress = Progress(plan, began_ns=clock.now_ns(), now_ns=clock.now_ns, recorder=self.recorder)
         self.enter("start")
 
@@ -592,6 +594,8 @@ class Trial:
         self._show(self._progress)
 
     def _record_node_facts(self, cluster: Cluster) -> None:
+        if self._are_node_facts_final:
+            return
         self.facts |= {"starts": dict(cluster.starts), "exits": list(cluster.exits)}
         self.facts |= self._system.log_facts(cluster)
 
@@ -612,6 +616,8 @@ class Trial:
         else:
             has_started = self.watch is not None
             was_interrupted = isinstance(crash, asyncio.CancelledError)
+            if logs is not None and has_started and not was_interrupted:
+                await self._save_stuck_threads(cluster, logs)
             if self.before_stop and has_started and not was_interrupted:
                 self._record_node_facts(cluster)
                 # This line stays while the cluster does, so it must not show an old rate or an old wait.
@@ -621,6 +627,14 @@ class Trial:
             with waiting_for("the cluster to stop"):
                 await cluster.stop()
             self._record_node_facts(cluster)
+
+    async def _save_stuck_threads(self, cluster: Cluster, logs: Path) -> None:
+        if isinstance(cluster, HasThreads) and (nodes := stuck_nodes(self.facts, logs)):
+            self._record_node_facts(cluster)
+            # Nothing that a node does when it is asked for its stacks may count against it.
+            self._are_node_facts_final = True
+            with waiting_for("the stacks of stuck nodes"):
+                await save_threads(cluster, nodes, logs)
 
     def note_end(self, logs: Path) -> None:
         """Add the facts that are known only after the run, however it ended. logs: as for `run`"""

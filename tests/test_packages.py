@@ -72,6 +72,7 @@ def test_a_package_imports_only_what_the_table_allows(package: str) -> None:
         "_records",
         "_secret_words",
         "_stored_texts",
+        "_threads",
     )
     for path in modules(package):
         allowed = [*shared, package, *ALLOWED[package]]

@@ -41,7 +41,14 @@ SUPERVISOR = "crosswind.clusters.side_supervisor"
 SUPERVISOR_SOURCES = {
     **SHAPER_SOURCES,
     # An exploration also runs the keeper of the containers' files from this code.
-    "crosswind": ("_bugs.py", "_log.py", "_polling.py", "_secret_words.py", "applications/sandbox/*/*.py"),
+    "crosswind": (
+        "_bugs.py",
+        "_log.py",
+        "_polling.py",
+        "_secret_words.py",
+        "_threads.py",
+        "applications/sandbox/*/*.py",
+    ),
     "crosswind.clusters": ("[!_]*.py", "*/**/*.py"),
     **dict.fromkeys(("h11", "hpack", "hyperframe", "pamqp"), ("*.py",)),
 }
@@ -101,13 +108,13 @@ def module_command(container: str, module: str) -> list[str]:
     return [*exec_command(container), "-ISc", code]
 
 
-def run_command(container: str, image: str) -> list[str]:
+def run_command(container: str, image: str, more_capabilities: Sequence[str] = ()) -> list[str]:
     """Return the command that runs Python in a new side container, which removes itself afterwards."""
     definition = service(image)
     return [
         *("docker", "run", "--rm", "-i", f"--name={container}", "--pid=host", "--network=none"),
         *(f"--cap-drop={name}" for name in definition["cap_drop"]),
-        *(f"--cap-add={name}" for name in definition["cap_add"]),
+        *(f"--cap-add={name}" for name in (*definition["cap_add"], *more_capabilities)),
         *(f"--security-opt={option}" for option in definition["security_opt"]),
         *("--entrypoint=python3", image),
     ]

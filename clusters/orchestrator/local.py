@@ -28,6 +28,7 @@ from crosswind.clusters.orchestrator.observer import Observed, Observer
 from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.process.template import Fork
 from crosswind.clusters.proxies.links import CutKind
+from crosswind.clusters.proxies.stacks.python import with_hook
 from crosswind.system.orchestrator import job_operations
 from crosswind.system.orchestrator.client import Client, Service
 from crosswind.system.orchestrator.job_operations import JobOperations
@@ -336,7 +337,7 @@ class LocalCluster(Observed, Supervised):
             self._mutant, workers=bool(self.workers), store=bool(self.services)
         )
         for name, modules in templates.items():
-            await self._ask("start_template", name=name, modules=modules, env=env)
+            await self._ask("start_template", name=name, modules=modules, env=with_hook(env))
 
     async def _start_node(self, name: str) -> Facts:
         """Start a worker, the store or a control-plane node, unless it runs.
@@ -376,6 +377,8 @@ class LocalCluster(Observed, Supervised):
         if name in self.services:
             inherited = {key: value for key, value in inherited.items() if not object_store.is_setting(key)}
         env = {**python_env(inherited), **variables, **self._env}
+        if name in self.nodes:
+            env = with_hook(env)
         directory = str(self._directory(name))
         fork = asdict(self._fork_of(name, argv)) if launch.can_fork(argv) else None
         if self._disks and name in self.nodes:

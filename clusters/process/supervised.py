@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -13,11 +14,13 @@ from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.machine.process_tree import descendants
 from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.proxies.links import CutKind
 
 if TYPE_CHECKING:
     from crosswind._records import ClockReports, CutReports, DelayReports, NodeExit, ProcessReports
+    from crosswind._threads import ThreadDump
     from crosswind.clusters.wire.recorder import RaftRecorder
 
 
@@ -117,6 +120,17 @@ class Supervised(HasDisks):
 
     async def _runs(self, node: str) -> bool:
         return node in (await self._ask("running"))["names"]
+
+    async def threads(self, node: str) -> ThreadDump | None:
+        """Return the stacks of a node on this machine, or None if it does not run."""
+        from crosswind.clusters.proxies.stacks.dump import dump_threads
+
+        if not await self._runs(node):
+            return None
+        pids = await self._ask("pids", name=node)
+        # The pids of a node on another machine would name unrelated processes here.
+        our_pids = descendants(os.getpid())
+        return await asyncio.to_thread(dump_threads, [pid for pid in pids[node] if pid in our_pids])
 
     async def still_harmed(self) -> list[str]:
         return list((await self._ask("still_harmed"))["said"]) + await self.harmed_disks()

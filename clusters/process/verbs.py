@@ -86,6 +86,10 @@ class ProcessVerbs:
         """Return {name: {checksum: path}} for the code that the node's processes run."""
         return {name: await code_of(self.processes.pids(name))}
 
+    async def pids(self, name: str) -> Facts:
+        """Return {name: [the node's processes]}."""
+        return {name: list(self.processes.pids(name))}
+
     async def running(self) -> Facts:
         """Return {"names": [the nodes that have not ended]}."""
         return {"names": list(self.processes.groups().values())}

@@ -21,6 +21,7 @@ from crosswind.clusters.machine import host
 from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.clusters.machine.supervisor_client import last_lines
 from crosswind.clusters.process.supervised import Supervised
+from crosswind.clusters.proxies.stacks.python import with_hook
 from crosswind.clusters.user.base import Described, accepts
 from crosswind.clusters.user.clients.client import describe
 from crosswind.clusters.user.layout import Instances
@@ -331,9 +332,10 @@ class Roles(Described, Supervised):
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
         directory = str(self._data_dir / name)
         arguments = await self._spawn_arguments(name, argv)
-        return await self._ask(
-            "spawn", name=name, env={**inherited_environment(), **env}, directory=directory, **arguments
-        )
+        env = {**inherited_environment(), **env}
+        if self._raft:
+            env = with_hook(env)
+        return await self._ask("spawn", name=name, env=env, directory=directory, **arguments)
 
     async def run_on(
         self, name: str, argv: Sequence[str], stdin: bytes = b"", timeout_s: float = 60.0

@@ -34,6 +34,7 @@ from crosswind.reports.page.sequence import diagram
 from crosswind.reports.page.svg import TimeScale, element, plot
 from crosswind.reports.page.template import page_of
 from crosswind.reports.raft.sequence import NOTATION
+from crosswind.reports.raft.threads import threads_of
 from crosswind.reports.rows import Row
 from crosswind.reports.rules import FAILED_CHECK
 from crosswind.reports.spans import fault_end_ns, leader_changes
@@ -91,6 +92,7 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         listed=sum(len(verdict.anomalies) for verdict in verdicts),
         pictures=[_pictures(run, measured.of(finding.workload), finding, objects) for finding in findings],
         diagrams=[diagram(finding.proof, measured.nodes) if finding.proof else "" for finding in findings],
+        threads=[threads_of(run, finding) for finding in findings],
         notation=NOTATION,
         mapping=list(map(words.visible, mapping_of(verdicts))),
         outputs=[

@@ -11,13 +11,21 @@ import mmap
 from collections.abc import Iterator
 from pathlib import Path
 
+from crosswind._threads import THREADS_FILE
 from crosswind.reports.secrets import known, learn
 
 FILE = "hidden.json"
 # The nodes' output, and the log files that their class names.
 LOGS = ("nodes/*/std*.log", "nodes/*/logs/**/*")
 # The files whose text can enter a page.
-_SHOWN_FILES = ("run.json", "results.json", "history.jsonl", "observations.jsonl", *LOGS)
+_SHOWN_FILES = (
+    "run.json",
+    "results.json",
+    "history.jsonl",
+    "observations.jsonl",
+    f"nodes/*/{THREADS_FILE}",
+    *LOGS,
+)
 _LONGEST_BYTES = 65_536
 
 Place = tuple[str, int, int]

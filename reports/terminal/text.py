@@ -18,10 +18,12 @@ from crosswind.reports import isolation, words
 from crosswind.reports.findings import RunFinding, counted, find
 from crosswind.reports.measure import Measured, measure
 from crosswind.reports.raft.sequence import NOTATION, as_lines
+from crosswind.reports.raft.threads import threads_of
 from crosswind.reports.rows import Row
 from crosswind.reports.secrets import hide
 from crosswind.reports.spans import leader_changes
 from crosswind.reports.stored.record import Run, skim
+from crosswind.reports.terminal.threads import thread_lines
 
 # A failure is written for a narrow terminal, since its text also goes to files.
 WIDTH = 80
@@ -110,11 +112,17 @@ def failure(path: Path, *, colour: bool = False) -> str:
     broken_rule = _broken_rule(findings)
     if broken_rule and broken_rule is not findings[0]:
         lines += [*_wrapped(f"also broken: {broken_rule.rule}"), *story(broken_rule)]
+    lines += _stuck_threads(run, findings)
     if findings:
         lines += _shorter_run(measured, findings[0])
     outcome = words.OUTCOME[run.validity]
     lines[0] = paint(outcome, run.validity, colour=colour) + lines[0].removeprefix(outcome)
     return "\n".join([*lines, *footer])
+
+
+def _stuck_threads(run: Run, findings: Sequence[RunFinding]) -> list[str]:
+    by_node = {threads.node: threads for finding in findings for threads in threads_of(run, finding)}
+    return thread_lines(list(by_node.values()), run.path, WIDTH)
 
 
 def _shorter_run(measured: Measured, finding: RunFinding) -> list[str]:
@@ -215,6 +223,7 @@ def raft_lines(run: Run) -> list[str]:
         _, findings = findings_of(run)
         if finding := _broken_rule(findings):
             lines += ["", *_finding_lines(run, finding, MOST_LINES)]
+        lines += _stuck_threads(run, findings)
     return lines
 
 

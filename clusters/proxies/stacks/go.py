@@ -29,7 +29,7 @@ _UNKNOWN = "lines are known for Python, Node, Ruby, PHP, the JVM, and Go 1.20 to
 
 def stack(process: Process, descriptor: int) -> Stack:
     """Return the stack, which is empty if no goroutine waits for the socket. Raises NoStack."""
-    tables = _tables(process)
+    tables = tables_of(process)
     frames = Stack()
     # `low` and `high` are the bounds of the goroutine's stack.
     low, high, frame_pointer = _goroutine(process, descriptor)
@@ -80,7 +80,7 @@ def _goroutine(process: Process, descriptor: int) -> tuple[int, int, int]:
 
 
 @lru_cache(maxsize=8)
-def _tables(process: Process) -> _Tables:
+def tables_of(process: Process) -> _Tables:
     """Find moduledata, which begins with pointers to the tables' header and to the names just after that."""
     program = (process.path / "exe").readlink()
     for start, data in process.variables(re.escape(str(program))):
@@ -119,11 +119,23 @@ class _Tables:
         self._code_offsets = pairs[::2]
         self._func_offsets = pairs[1::2]
 
+    def has(self, address: int) -> bool:
+        """Return whether an address is an instruction of Go's code."""
+        return self._code_offsets[0] <= address - self._code < self._code_offsets[-1]
+
+    def frame_bytes(self, address: int) -> int:
+        """Return how far the stack has grown between the start of a function and one of its instructions."""
+        entry, size_table = self._process.read("I12xI", self._function_at(address))
+        return self._value(size_table, address - self._code - entry)
+
+    def _function_at(self, address: int) -> int:
+        number = bisect_right(self._code_offsets, address - self._code) - 1
+        return self._functions + self._func_offsets[number]
+
     def frames(self, address: int) -> Iterator[tuple[str, int, str]]:
         """Yield the frames of an instruction: those of inlined calls, and then that of its function."""
         read = self._process.read
-        function_number = bisect_right(self._code_offsets, address - self._code) - 1
-        function = self._functions + self._func_offsets[function_number]
+        function = self._function_at(address)
         # The struct _func describes the function. `entry` is the offset of its first instruction, and `unit` is its
         # compilation unit. Each of the three tables is an offset that `_value` takes. They map an instruction to its
         # file, to its line, and to the inlined call to which it belongs.

@@ -6,7 +6,8 @@ import contextlib
 import os
 import re
 import struct
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from pathlib import Path
 
@@ -39,6 +40,19 @@ class Process:
         """Return the last word of a line of the status. That of NSpid is the id within a container."""
         text = (self.path / f"task/{thread or self.pid}/status").read_text(errors="replace")
         return text.partition(f"\n{key}:")[2].partition("\n")[0].split()[-1]
+
+    def catches(self, signal: int) -> bool:
+        caught_signals = int(self.status("SigCgt"), 16)  # a bit mask, in which signal 1 is the lowest bit
+        return bool(caught_signals & (1 << (signal - 1)))
+
+    def ask(self, signal: int, has_answered: Callable[[], bool], timeout_s: float) -> None:
+        """Send a signal that the process catches, and wait for its effect. Raises TimeoutError."""
+        os.kill(self.pid, signal)
+        deadline_s = time.monotonic() + timeout_s
+        while not has_answered():
+            if time.monotonic() > deadline_s:
+                raise TimeoutError
+            time.sleep(0.003)
 
     def files(self) -> dict[int, str]:
         """Return {descriptor: what it refers to}, which is empty if the process cannot be read."""
