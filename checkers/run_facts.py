@@ -174,6 +174,9 @@ class RunFacts(TypedDict, total=False):
     machines: dict[str, MachineReport]
     misspelled: list[str]
     timing: Timing
+    clouds: dict[str, str]  # {node: its cloud}, if a user's system ran with a distance
+    round_trips_ms: dict[str, float]  # as measured between each two of these clouds, such as "aws-gcp"
+    started_ns: int  # when the first start of a user's nodes began
     # The faults.
     nemeses: list[str]  # as they were planned
     own_faults: list[str]

@@ -15,7 +15,7 @@ from random import Random
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.addresses import Address, listen
-from crosswind.clusters.machine.capture import Capture
+from crosswind.clusters.machine.capture import Capture, Captured
 from crosswind.clusters.machine.host import accept
 from crosswind.clusters.netns.ends import CLIENTS, End
 from crosswind.clusters.netns.hosts.redirects import redirect, stand_in
@@ -54,18 +54,18 @@ class Relays:
             for node, node_ports in ports.items()
         }
         if taps:
-            self._intercept(ports, spared=())
+            self._intercept(ports)
 
     def capture_between(self, nodes: Sequence[str], capture: Capture) -> None:
         """Copy the traffic of all later connections between these nodes. Raises ClusterError."""
         self._captures = dict.fromkeys(nodes, capture)
         if not self._taps:
-            self._intercept(nodes, spared=self._ends[CLIENTS].addresses[:1])
+            self._intercept(nodes)
 
-    def _intercept(self, nodes: Iterable[str], spared: Sequence[str]) -> None:
+    def _intercept(self, nodes: Iterable[str]) -> None:
         try:
             for node in nodes:
-                self._open(node, set(self._ports[node].values()), spared)
+                self._open(node, set(self._ports[node].values()))
         except OSError as error:
             raise ClusterError(
                 f"exchanges between hosts cannot be watched ({error}); use the proxies, or try"
@@ -79,7 +79,7 @@ class Relays:
         asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, server)
         return f"127.0.0.1:{listener.getsockname()[1]}"
 
-    def _open(self, node: str, ports: set[int], spared: Sequence[str]) -> None:
+    def _open(self, node: str, ports: set[int]) -> None:
         namespaces.join(self._ends[node].namespace)
         host = self._ends[node].addresses[0]
         free_ports = (port for port in RELAY_PORTS if port not in ports)
@@ -87,8 +87,11 @@ class Relays:
         for port, relay_port in relays.items():
             listener = listen((host, relay_port))
             asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, (host, port))
-        if relays:
-            redirect(relays, self._callers, spared)
+        if relays and self._taps:
+            redirect(relays, self._callers)
+        elif relays:
+            peers = [address for address, name in self._callers.items() if name in self._captures]
+            redirect(relays, peers, only_callers=True)
 
     def _accept(self, listener: socket.socket, node: str, server: Address) -> None:
         """Accept a connection for a node, and relay it to the node's server."""
@@ -101,26 +104,40 @@ class Relays:
             caller.close()
             return
 
-        prepare(caller)
         pair = (self._callers.get(address, address), node)
-        # A Connection needs a link for each direction. One link without delay or faults serves for both, because
-        # delays and faults between hosts are applied to the packets, outside of the relay.
-        link = Link(*pair, 0.0, Random(0), http2=False)
         is_captured = all(end in self._captures for end in pair)
-        connection = Connection(
-            caller,
-            server,
-            link,
-            link,
-            self._connections.discard,
-            source_host=stand_in(address),  # A loopback address that represents the caller.
-            new_socket=partial(_socket_on, self._ends[node].namespace),
-            captured=self._captures[node].open(*pair, server[1]) if is_captured else None,
-        )
+        captured = self._captures[node].open(*pair, server[1]) if is_captured else None
+        connection = relay(caller, address, server, self._ends[node], self._connections, captured)
         # A connection from an unknown address, such as a direct one, is relayed without being inspected.
         if self._taps and address in self._callers:
             connection.tap = self._taps.tap(pair, connection.reset, connection)
-        self._connections.add(connection)
+
+
+def relay(
+    caller: socket.socket,
+    address: str,
+    server: Address,
+    end: End,
+    connections: set[Connection],
+    captured: Captured | None,
+) -> Connection:
+    """Connect a caller from `address` to a server in the namespace of `end`. `connections` has it while it is open."""
+    prepare(caller)
+    # A Connection needs a link for each direction. One link without delay or faults serves for both, because
+    # delays and faults between hosts are applied to the packets, outside of the relay.
+    link = Link(address, server[0], 0.0, Random(0), http2=False)
+    connection = Connection(
+        caller,
+        server,
+        link,
+        link,
+        connections.discard,
+        source_host=stand_in(address),  # A loopback address that represents the caller.
+        new_socket=partial(_socket_on, end.namespace),
+        captured=captured,
+    )
+    connections.add(connection)
+    return connection
 
 
 def _socket_on(namespace: str) -> socket.socket:

@@ -13,7 +13,6 @@ import contextlib
 import os
 import signal
 import socket
-import struct
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from ipaddress import ip_address
@@ -25,7 +24,13 @@ from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import namespaces, pipe, process_tree
 from crosswind.clusters.machine.addresses import Address, listen
 from crosswind.clusters.machine.host import accept, check_limits
-from crosswind.clusters.netns.hosts.redirects import EVERY_PORT, enclose, redirect, stand_in
+from crosswind.clusters.netns.hosts.redirects import (
+    EVERY_PORT,
+    enclose,
+    original_destination,
+    redirect,
+    stand_in,
+)
 from crosswind.clusters.proxies.listeners import CLIENT, Routes
 from crosswind.clusters.proxies.lock_waits import LockWaits
 from crosswind.clusters.proxies.proxy import prepare
@@ -40,10 +45,6 @@ from crosswind.clusters.supervisor import Supervisor
 
 RELAY_PORT = RELAY_PORTS[0]
 _HTTPS_PORT = 443
-# From linux/netfilter_ipv4.h.
-_SO_ORIGINAL_DST = 80
-# family, port, address, padding
-_SOCKADDR_IN = struct.Struct("!2xH4s8x")
 # A program has finished its start when this many samples in a row find it waiting.
 _IDLE_SAMPLES = 6
 _IDLE_PAUSE_S = 0.015
@@ -64,6 +65,7 @@ class SideSupervisor(Supervisor):
         harmless: list[str],
         certificate: str,
         tells_refusals: bool,
+        delays_s: Sequence[tuple[str, str, float]] = (),
         **links: Any,
     ) -> None:
         """Open the relays. Call this before any of the user's programs starts.
@@ -76,6 +78,7 @@ class SideSupervisor(Supervisor):
         certificate:    the certificate with which the stubs of outside services answer HTTPS, or ""
         tells_refusals: whether to send a notification for each refused call to the outside. If not, such calls are
             collected for `strangers`
+        delays_s:       [source, destination, one-way delay] for each link that has its own delay
         links:          keyword arguments for Routes
         """
         self._loop = asyncio.get_running_loop()
@@ -89,6 +92,9 @@ class SideSupervisor(Supervisor):
         # The links between the containers, and the watch for calls that bypass them.
         taps = self._open_taps(self._crash, links["seed"], naming=True)
         self._network = self._routes = Routes([CLIENT, *nodes], taps=taps, **links)
+        for source, destination, delay_s in delays_s:
+            self._routes.set_base_delay((source, destination), delay_s)
+        self._captured_nodes: list[str] = []
         # A new fault must not wait to see traffic, because a script causes its traffic only after the fault has begun.
         self._routes.seen_within_s = 0.0
         self._exits = {name: list(map(tuple, holder["exits"])) for name, holder in holders.items()}
@@ -146,6 +152,9 @@ class SideSupervisor(Supervisor):
 
     # Connections.
 
+    async def capture(self, nodes: list[str]) -> None:
+        self._captured_nodes = nodes
+
     def _accept(self, listener: socket.socket, node: str) -> None:
         """Accept a connection that was redirected to a container's relay, and pass it on to its real destination."""
         caller = accept(listener)
@@ -153,11 +162,10 @@ class SideSupervisor(Supervisor):
             return
         try:
             address = caller.getpeername()[0]
-            original_destination = caller.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, _SOCKADDR_IN.size)
+            host, port = original_destination(caller)
         except OSError:  # it was reset
             caller.close()
             return
-        port, packed_host = _SOCKADDR_IN.unpack(original_destination)
         # A call to the relay's own port was not redirected. Passing it on would make the relay call itself for ever.
         if port == RELAY_PORT:
             caller.close()
@@ -176,7 +184,7 @@ class SideSupervisor(Supervisor):
             port = stub_ports[0]
         # The server sees a loopback address that represents the calling container.
         source_host = stand_in(address) if source else None
-        self._carry(caller, source, node, (socket.inet_ntoa(packed_host), port), source_host)
+        self._carry(caller, source, node, (host, port), source_host)
 
     async def _unwrap(
         self, caller: socket.socket, plain_socket: socket.socket, source: str, stub: str
@@ -207,7 +215,11 @@ class SideSupervisor(Supervisor):
             self._callers.add(source)
         prepare(caller)
         new_socket = partial(self._socket_in, node)
-        self._routes.carry(caller, source, node, server, source_host=host, new_socket=new_socket)
+        is_captured = source in self._captured_nodes and node in self._captured_nodes
+        captured = self._capture.open(source, node, server[1]) if is_captured else None
+        self._routes.carry(
+            caller, source, node, server, source_host=host, new_socket=new_socket, captured=captured
+        )
 
     async def dial(self, number: int, node: str, port: int, direct: bool) -> None:
         """Connect one of the test's tunnelled connections to a node's port.

@@ -104,7 +104,7 @@ def run(
     value_bytes:  write texts of up to this size to registers, if `Client.max_value_bytes` allows; 0: integers
     quiet_s:      how long nothing asks the nodes before the final reads
     sql_variations: how a `SqlClient` varies its statements: "plain", or such as "tables+pauses"; None: by the seed
-    round_trip_ms: the distance between the orchestrator's clouds: 100, or "aws-gcp:20+gcp-azure:150"; None: 50
+    round_trip_ms: the distance between the clouds: 100, or "aws-gcp:20+gcp-azure:150"; None: the system's usual one
     snapshot_entries: after how many log entries the orchestrator's nodes take a snapshot; None: 50,000
     """
     # Most keywords are passed to the plan unchanged. `_complete_options` converts the others.

@@ -81,7 +81,10 @@ def conditions(run: Run) -> str:
     place = "in the simulator" if run.is_simulated else _PLACES.get(cluster, f"in the cluster {cluster}")
 
     parts = [f"{nodes} {place}"]
-    if plan.get("round_trip_ms"):
+    if measured_ms := facts.get("round_trips_ms"):
+        trips = ", ".join(f"{clouds} {trip_ms:.0f} ms" for clouds, trip_ms in measured_ms.items())
+        parts.append(f"with measured round trips between clouds ({trips})")
+    elif plan.get("round_trip_ms"):
         parts.append(f"with round trips of {plan['round_trip_ms']} ms between clouds")
     parts.append(_faults(run.history))
     return words.visible(", ".join(parts))

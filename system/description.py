@@ -63,6 +63,8 @@ class Description:
     Client: Any = None
     clients: object = None
     network: object = None
+    clouds: object = None
+    round_trip_ms: object = None
     harmless: str | Collection[str] = ()
     requires: Mapping[str, str] = field(default_factory=dict)
     failover_s: object = None
@@ -173,6 +175,11 @@ class Description:
     @property
     def has_leaders(self) -> bool:
         return self.raft is not None or any(part.leads is not None for part in (self, *self.parts.values()))
+
+    @property
+    def has_clouds(self) -> bool:
+        """Return whether the class places its nodes, or sets their distance. It may use `clouds` for something else."""
+        return isinstance(self.clouds, Mapping) or self.round_trip_ms is not None
 
     @property
     def has_members(self) -> bool:
@@ -358,7 +365,7 @@ def _has_type_of(value: object, attribute: str) -> bool:
     """
     if attribute in ("Client", "raft"):
         return isinstance(value, type if attribute == "Client" else Raft)
-    if attribute in ("ports", "roles", "nodes", "faults", "versions", "services"):
+    if attribute in ("ports", "roles", "nodes", "faults", "versions", "services", "clouds"):
         return isinstance(value, Mapping | tuple | list) and bool(value)
     if attribute == "ready":
         return _is_method(value) or isinstance(value, str)

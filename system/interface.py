@@ -100,7 +100,7 @@ class Node:
     address:   {port's name: the address where others reach the node}. In `start`, `prepare` and `recover` it
                leads through the links that faults cut: advertise it, and give it to other nodes
     joins:     whether the node was added again to a cluster that it had been removed from
-    role:      the name of its role; zone: its cloud or data centre, where the system has any
+    role:      the name of its role; zone: its cloud, if Crosswind starts it
     first_start: in `start`, whether its directory is still empty
     up:        in `recover`, False while a fault has paused or ended it
     version:   the one of the system's `versions` that it runs or is to run; "" if there are none
@@ -235,6 +235,10 @@ class System:
     """
     network: Network
     """Whether nodes are hosts of their own, or behind proxies (the default). "auto" takes hosts where possible."""
+    clouds: Mapping[str, str]
+    """`{node or role: "aws", "gcp" or "azure"}`. Other nodes are spread evenly over these three clouds."""
+    round_trip_ms: float | str | None
+    """The usual distance between the clouds: 50, or "aws-gcp:20+gcp-azure:150". By default there is none."""
     harmless: str | Collection[str]
     """Sockets that nodes may use although no fault reaches them, such as "tcp:9090"."""
     requires: Mapping[str, str]

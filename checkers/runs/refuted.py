@@ -19,11 +19,13 @@ def refuted(history: History) -> Iterator[str]:
     if "system" not in history.facts:
         return
     faults = list(history.faults())
-    # A bypass is traffic between nodes that avoided the links which the harness controls. It refutes faults of links.
-    link_nemesis = next((fault.nemesis for fault in faults if "links" in fault.does.harms), None)
-    if link_nemesis:
+    # A bypass is traffic between nodes that avoided the links which the harness controls. It refutes faults of links,
+    # and the distance that those links have.
+    distance = "the distance between the clouds" if history.facts.get("round_trips_ms") else None
+    claim = next((fault.nemesis for fault in faults if "links" in fault.does.harms), distance)
+    if claim:
         for bypass in history.facts.get("bypasses", ()):
-            yield f"{link_nemesis} is not proven: {bypass}"
+            yield f"{claim} is not proven: {bypass}"
     yield from _only_at_clients(faults)
 
     # A span is a period in which a fault should have silenced some nodes. Older runs did not store their spans.

@@ -13,7 +13,7 @@ import contextlib
 import copy
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.container import compose_command, compose_copy, private_copies, sidecar
 from crosswind.clusters.container.addresses import addresses_of
-from crosswind.clusters.container.compose_copy import SIDE
+from crosswind.clusters.container.compose_copy import SIDE, Member
 from crosswind.clusters.container.compose_services import (
     HasInstances,
     Service,
@@ -123,6 +123,49 @@ def with_holders(stack: Stack, image: str) -> Facts:
         definition["network_mode"] = f"service:{_HOLDER}{network_owner}"
     file["services"] = services
     return file
+
+
+def add_holders(file: Facts, nodes: Mapping[str, Member]) -> dict[str, Member]:
+    """Give each node in a run's copy of a Compose file a holder, and return the nodes' new members.
+
+    Compose still starts the nodes. Each further replica becomes a separate service, since it needs its own holder.
+    """
+    services = file["services"]
+    host_names = _replace_links(services)
+    for name, aliases in host_names.items():
+        for attachment in services[name].get("networks", {}).values():
+            attachment["aliases"] += aliases
+
+    new_members = {}
+    for name in dict.fromkeys(service for service, _ in nodes.values()):
+        original = services[name]
+        for number in range(1, compose_copy.count(original) + 1):
+            replica = name if number == 1 else f"{name}-{number}"
+            new_members[name, number] = (replica, 1)
+            definition = services[replica] = copy.deepcopy(original)
+            definition.pop("scale", None)
+            definition.get("deploy", {}).pop("replicas", None)
+            if number > 1:
+                _use_built_image(definition)
+
+    for node, member in nodes.items():
+        replica, _ = new_members[member]
+        definition = services[replica]
+        holder = _extract_holder(definition, [], services[SIDE])
+        services[holder_of(node)] = holder | {"ports": definition.pop("ports")}
+        definition["network_mode"] = f"service:{holder_of(node)}"
+    return {node: new_members[member] for node, member in nodes.items()}
+
+
+def holder_of(node: str) -> str:
+    """Return the service of a node's holder."""
+    return _HOLDER + node
+
+
+def may_change_network(service: Facts) -> bool:
+    """Return whether a service may add routes or rules, which would outlast it in its holder's namespace."""
+    capabilities = {name.upper().removeprefix("CAP_") for name in service.get("cap_add", ())}
+    return not capabilities.isdisjoint({"NET_ADMIN", "ALL"})
 
 
 def _replace_links(services: Facts) -> dict[str, list[str]]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Callable, Sequence
 from functools import cache
 from importlib.util import find_spec
@@ -26,7 +27,7 @@ IMAGE_VARIABLE = "CROSSWIND_SIDE_IMAGE"
 IMAGE = "crosswind/side"
 # What `make build` makes where no registry answers; it has all that is needed.
 BASE_IMAGE = "crosswind/base"
-PROGRAMS = "sleep, and python3 in version 3.9 or later (3.11 for explorations and scripted tests)"
+PROGRAMS = "sleep, and python3 in version 3.9 or later (3.11 for explorations, scenarios and scripted tests)"
 DOCKERFILE = """\
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends iputils-ping python3
@@ -57,10 +58,14 @@ SUPERVISOR_SOURCES = {
 _OPTIONAL_SOURCES = {"bson": ("*.py",), "pymongo": ("_version.py",), "kafka": ("**/*.py", "**/*.json")}
 # As files, the code is compiled once for all supervisors of one side container.
 _CODE = "/crosswind"
-_UNPACK = f"""\
-import io, sys, zipfile
+_RELAYS = "crosswind.clusters.side_relays"
+_CHECK_PYTHON = f"""\
+import sys
 if sys.version_info < (3, 11):
     sys.exit("its Python is older than 3.11; set {IMAGE_VARIABLE} to an image with a later one")
+"""
+_UNPACK = f"""\
+{_CHECK_PYTHON}import io, zipfile
 zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read())).extractall("{_CODE}")
 """
 
@@ -120,13 +125,18 @@ def run_command(container: str, image: str, more_capabilities: Sequence[str] = (
     ]
 
 
-async def start_shaper(python: Sequence[str], seed: int, ended: Callable[[ClusterError], None]) -> Network:
+async def start_shaper(
+    python: Sequence[str], seed: int, ended: Callable[[ClusterError], None], *, relays: bool = False
+) -> Network:
     """Start the packet shaper in a side container. Raises ClusterError.
 
     python: the command that runs Python there, from `exec_command` or `run_command`
+    relays: whether it also relays the connections between nodes (side_relays.py)
     """
-    code = await asyncio.to_thread(_archive)
-    boot = BOOT.format(size=len(code), module=SHAPER, variable=IMAGE_VARIABLE)
+    code = await asyncio.to_thread(_archive, relays)
+    boot = BOOT.format(size=len(code), module=_RELAYS if relays else SHAPER, variable=IMAGE_VARIABLE)
+    if relays:
+        boot = _CHECK_PYTHON + boot
     return await Network.start(seed, ended=ended, command=[*python, "-ISc", boot], program=code)
 
 
@@ -158,6 +168,15 @@ async def start_supervisor(
         )
 
 
+def check_clock(asked_ns: int, answered_ns: int) -> None:
+    """Raise ClusterError unless a container's time fits between our request for it and now."""
+    if not asked_ns <= answered_ns <= time.monotonic_ns():
+        raise ClusterError(
+            "Raft's messages cannot be timed, because the containers have another clock, as on Docker Desktop;"
+            " run Crosswind on the engine's machine, or remove `raft` from the class"
+        )
+
+
 def supervisor_code() -> bytes:
     """Return a ZIP archive with all that the supervisor imports."""
     return archive(
@@ -167,5 +186,5 @@ def supervisor_code() -> bytes:
 
 
 @cache
-def _archive() -> bytes:
-    return archive(SOURCES)
+def _archive(relays: bool = False) -> bytes:
+    return archive(SUPERVISOR_SOURCES if relays else SOURCES)

@@ -59,11 +59,7 @@ async def start(engine: Engine, project: str) -> Pipe:
     try:
         asked_ns = time.monotonic_ns()
         opened_ns = await pipe.ask("open", timeout_s=ANSWERS_WITHIN_S, bridges=bridges, ignored=gateways)
-        if not asked_ns <= opened_ns <= time.monotonic_ns():
-            raise ClusterError(
-                "Raft's messages cannot be timed, because the containers have another clock, as on Docker Desktop;"
-                " run Crosswind on the engine's machine, or remove `raft` from the class"
-            )
+        sidecar.check_clock(asked_ns, opened_ns)
     except BaseException:
         await pipe.close(1.0)
         raise

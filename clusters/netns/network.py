@@ -305,11 +305,14 @@ class HasNetwork:
     async def undelay(self, links: Sequence[Pair]) -> DelayReports:
         return await self._measured(links, lambda: self._shaper.heal(links, ["delay"]))
 
+    async def _round_trips_ms(self, links: Sequence[Pair]) -> list[float | None]:
+        return list(await self._shaper.ask("round_trips_ms", links=list(links)))
+
     async def _measured(self, links: Sequence[Pair], change: Callable[[], Awaitable[object]]) -> Facts:
         """Measure round trips before and after a change, and count the delayed bytes."""
-        before = await self._shaper.ask("round_trips_ms", links=list(links))
+        before = await self._round_trips_ms(links)
         await change()
-        after = await self._shaper.ask("round_trips_ms", links=list(links))
+        after = await self._round_trips_ms(links)
         counters = await self._shaper.counts(links, ["delay"])
         return {
             f"{sender}->{receiver}": {"rtt_before_ms": before_ms, "rtt_ms": after_ms}

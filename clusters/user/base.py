@@ -24,11 +24,13 @@ from crosswind.clusters.logs.files import Source
 from crosswind.clusters.logs.follower import LogFollower
 from crosswind.clusters.logs.settings import LogSettings
 from crosswind.clusters.machine.addresses import accepts_at_once
+from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.open_files import written_outside
 from crosswind.clusters.user.actions import actions_of
 from crosswind.clusters.user.clients.client import UNCERTAIN, Calls, UserClient, describe
 from crosswind.clusters.user.clients.routes import ClientRoutes
+from crosswind.clusters.user.clouds import Clouds
 from crosswind.clusters.user.layout import Layout, expect_arguments
 from crosswind.clusters.user.options import Options
 from crosswind.system.commands import Shell
@@ -69,7 +71,7 @@ class Described(ABC):
     # Whether links may carry no traffic. For example, the followers of a primary do not talk to each other.
     may_be_quiet = True
     # The nemeses that the cluster does not support, although it has the capabilities that they need.
-    unfit: tuple[str, ...] = ("cloud",)
+    unfit: tuple[str, ...] = ()
     # The capabilities that the cluster has for every system.
     capabilities: frozenset[str]
     # Whether faults of links take "client" as a site.
@@ -80,6 +82,8 @@ class Described(ABC):
     reads_traffic = False
     # Whether it can also hold that traffic back, which scenarios need.
     holds_traffic = False
+    # Whether it can put a distance between its nodes.
+    has_distances = False
     _data_dir: Path
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str]) -> None:
@@ -98,6 +102,9 @@ class Described(ABC):
         self.capabilities = self.offers(self.description)
         self.starts: dict[str, int] = {}
         self.exits: list[NodeExit] = []
+        self.clouds = Clouds()
+        self.measured_round_trips_ms: dict[str, float] = {}  # by pair of clouds
+        self.started_ns: int | None = None  # when the first start of the nodes began
 
         self.has_leader = self.description.has_leaders
         self._sharded = False  # whether several nodes lead while nothing is broken
@@ -157,7 +164,7 @@ class Described(ABC):
         if not cls.reads_traffic:
             raise ClusterError(
                 f"Raft's messages cannot be read on the cluster `{cls.name}`, only between local processes and in"
-                " runs of a Compose file; set `raft = None` here"
+                " a Compose file; set `raft = None` here"
             )
         from crosswind.clusters.wire.declaration import Declaration
 
@@ -171,6 +178,15 @@ class Described(ABC):
         from crosswind.clusters.wire.recorder import RaftRecorder
 
         return RaftRecorder(self._raft, self._data_dir)
+
+    def place(self, clouds: Clouds) -> None:
+        """Put the nodes in their clouds, before the start. Real machines keep the distances that they have."""
+        self.clouds = clouds if self.has_distances else Clouds(clouds.zones)
+        self.zones = clouds.zones
+
+    async def _round_trips_ms(self, links: Sequence[Pair]) -> list[float | None]:
+        """Measure the round trip of each link. It is None if no answer came."""
+        raise ClusterError(f"cluster {self.name} cannot measure round trips")
 
     @abstractmethod
     async def start(self) -> None: ...
@@ -306,6 +322,8 @@ class Described(ABC):
     async def _until_usable(self) -> None:
         """Wait until one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
         self.logs.start()
+        if pairs := self.clouds.distant_pairs():
+            self.measured_round_trips_ms = self.clouds.proven(await self._round_trips_ms(pairs))
         if self._client_programs is not None:
             with waiting_for("the client program to start"):
                 await self._calls.call(self._client_programs.warm_up)
@@ -485,8 +503,9 @@ class Described(ABC):
         except Exception as error:
             self._last_leads_error = f"; {name}: {describe(error)}"
             return None
-        if leads:
-            return bool(answer)
+        return bool(answer) if leads else self._leads_by_messages(name)
+
+    def _leads_by_messages(self, name: str) -> bool:
         silence_s = self.leader_deadline_s / 2
         return self.raft_recorder is not None and self.raft_recorder.transcript.leader(silence_s) == name
 

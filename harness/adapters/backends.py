@@ -14,6 +14,7 @@ from crosswind.clusters.user.backends.running import RunningCluster
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.layout import MOST_OF_A_ROLE
 from crosswind.harness.errors import PlanError
+from crosswind.harness.planning.clouds import clouds_of
 from crosswind.harness.planning.network import (
     HOSTS,
     SSH,
@@ -37,13 +38,21 @@ def backend_of(system: Any, network: str | None = None) -> Backend:
 
 
 def new_cluster(
-    system: Description, network: str | None, seed: int, nodes: int, directory: Path, **how: Any
+    system: Description,
+    network: str | None,
+    seed: int,
+    nodes: int,
+    directory: Path,
+    *,
+    round_trip_ms: str | None = None,
+    **how: Any,
 ) -> Described:
     """Create the cluster for a run or a scripted test. `how` holds keyword arguments for SystemCluster."""
     backend = backend_of(system, network)
     if not system.is_local:  # These options concern the links of clients, which only local systems have.
         how = {name: value for name, value in how.items() if name not in ("clients", "scripted", "decrypt")}
     cluster = backend(system, seed, node_names(system, nodes), data_dir=directory, **how)
+    cluster.place(clouds_of(cluster.description, cluster.roles, round_trip_ms))
     cluster.on_start = learn_settings
     return cluster
 

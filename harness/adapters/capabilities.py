@@ -66,7 +66,7 @@ CLAIMS = (
     Claim[nemesis.CanDelay]("delay", *_ALL),
     Claim[nemesis.CanShape]("lose duplicate reorder corrupt rate", DockerCluster, SimCluster, *_WITH_SHAPER),
     Claim[nemesis.CanHold]("hold", LocalCluster, SimCluster, SystemCluster, ComposeCluster),
-    Claim[CanSteerRaft]("raft", LocalCluster, SimCluster, SystemCluster),
+    Claim[CanSteerRaft]("raft", LocalCluster, SimCluster, SystemCluster, ComposeCluster),
     Claim[nemesis.CanTrigger]("trigger", SimCluster),
     Claim[nemesis.CanLosePower]("power", *_WITH_FILES),
     Claim[nemesis.CanHoldSyncs]("hold-sync", LocalCluster, DockerCluster),

@@ -40,6 +40,7 @@ from crosswind.harness.clock import Clock
 from crosswind.harness.defaults import DEFAULT_NEMESES, DEFAULT_WORKLOADS, NODES
 from crosswind.harness.errors import PlanError, RehearsalError, known
 from crosswind.harness.planning import machines
+from crosswind.harness.planning.clouds import clouds_of
 from crosswind.harness.planning.network import (
     AUTO,
     HOSTS,
@@ -60,6 +61,7 @@ from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import AT_CLIENTS, Nemesis, Step
 from crosswind.nemesis.operator.maintenance import Maintenance, in_background
 from crosswind.nemesis.operator.upgrade import Upgrade
+from crosswind.nemesis.process.cloud import Cloud
 from crosswind.nemesis.raft.cluster import VOTERS
 from crosswind.nemesis.targets import aimed_at
 from crosswind.reports.secrets import learn
@@ -115,6 +117,7 @@ class UserSystem(System[Described]):
         file, _, class_name = word.partition(":")
         self.name = "-".join(part for part in (Path(file).stem, class_name) if part)
         self._layouts: dict[int, Layout] = {}
+        self._is_checked = False
 
         try:
             self.system = load(word)
@@ -175,7 +178,9 @@ class UserSystem(System[Described]):
             return in_background(actions_of(self.description)) if self.description.has_actions else []
 
     def _nemeses_on(self, network: str | None) -> list[str]:
-        return supported(backend_of(self.description, network), self.description)
+        names = supported(backend_of(self.description, network), self.description)
+        # For a class that says nothing of clouds, `cloud` is only another kill. It then runs only on request.
+        return [name for name in names if name != Cloud.name or self.description.has_clouds]
 
     def layout(self, nodes: int) -> Layout:
         """Return the layout of the system's nodes. `nodes` is their number, unless the class lists its own nodes."""
@@ -227,8 +232,10 @@ class UserSystem(System[Described]):
 
     def roles(self, plan: Plan) -> Mapping[str, str]:
         """Return {node: role}. Raise PlanError if the number of nodes does not suit the system or the faults."""
-        with self._as_plan_error():
-            self.backend.check(self.description)
+        if not self._is_checked:  # This takes a while for a Compose file, and a suite has dozens of plans.
+            with self._as_plan_error():
+                self.backend.check(self.description)
+            self._is_checked = True
         roles = self.layout(plan.nodes).roles
         min_nodes = max(nemesis.min_nodes for nemesis in plan.faults().values())
 
@@ -292,6 +299,7 @@ class UserSystem(System[Described]):
                 f" Client.max_value_bytes is {self.max_value_bytes}; raise it if the client's read,"
                 " write and cas accept strings of this size"
             )
+        self._check_clouds(plan)
         self._check_scenarios(plan)
         self._check_faults_supported(plan)
         self._check_aims(plan)
@@ -318,6 +326,15 @@ class UserSystem(System[Described]):
         check_disks = getattr(backend, "check_disks", lambda: None)
         plan.check_faults(check_disks)
 
+    def _check_clouds(self, plan: Plan) -> None:
+        if plan.round_trip_ms is not None and not backend_of(self.description, plan.network).has_distances:
+            raise PlanError.about(
+                f"--round-trip-ms={plan.round_trip_ms} --system={self.word}",
+                "other machines, and a system that is already running, keep their distances; use --nemesis=latency",
+            )
+        with self._as_plan_error():
+            clouds_of(self.description, self.layout(plan.nodes).roles, plan.round_trip_ms)
+
     def _check_scenarios(self, plan: Plan) -> None:
         """Raise PlanError if the plan has a scenario, and the messages of three voters cannot be held."""
         scenarios = [fault for fault in plan.faults().values() if declared(fault).is_scenario]
@@ -332,7 +349,7 @@ class UserSystem(System[Described]):
         if "raft" not in backend_of(self.description, plan.network).offers(self.description):
             raise PlanError.about(
                 option,
-                "a scenario must hold messages back, so it needs local processes; give the class `start`",
+                "a scenario must hold messages back, so it needs local processes or a Compose file",
             )
         # Only the messages show which roles vote. If one role may be all voters, the scenario checks their number.
         role_sizes = Counter(raft.roles.get(node) for node in raft.voters).values()
@@ -341,7 +358,7 @@ class UserSystem(System[Described]):
 
     def _check_faults_supported(self, plan: Plan) -> None:
         """Raise PlanError for a built-in fault that the system does not support on the plan's network."""
-        supported_faults = self._nemeses_on(plan.network)
+        supported_faults = supported(backend_of(self.description, plan.network), self.description)
         for name in plan.faults():
             if name not in NEMESES or name in supported_faults:
                 continue
@@ -479,6 +496,9 @@ class UserSystem(System[Described]):
         if plan.ssh:
             how["machines"] = machines.named(plan.ssh)
             how["needs"] = plan.needs
+        if self.description.way == "compose" and "raft" in plan.needs:
+            how["relays"] = True
+        how["round_trip_ms"] = plan.round_trip_ms
         has_client_faults = bool(plan.needs & AT_CLIENTS)
         cluster = new_cluster(
             self.description, plan.network, plan.seed, plan.nodes, scratch, clients=has_client_faults, **how
@@ -511,7 +531,13 @@ class UserSystem(System[Described]):
 
     def log_facts(self, cluster: Described) -> RunFacts:
         machine_facts = {"machines": cluster.machines()} if isinstance(cluster, SshCluster) else {}
-        return cast(RunFacts, cluster.logs.facts() | machine_facts)
+        facts = cast(RunFacts, cluster.logs.facts() | machine_facts)
+        if cluster.started_ns is not None:
+            facts["started_ns"] = cluster.started_ns
+        if cluster.measured_round_trips_ms:
+            facts["clouds"] = dict(cluster.zones)
+            facts["round_trips_ms"] = cluster.measured_round_trips_ms
+        return facts
 
     def clients(self, cluster: Described) -> UserClients:
         return UserClients(self.word, self.description, cluster)

@@ -303,8 +303,6 @@ class Plan:
         if self.round_trip_ms is None:
             return
         option = f"--round-trip-ms={self.round_trip_ms}"
-        if self.system != ORCHESTRATOR:
-            raise PlanError(f"{option}: only the orchestrator has clouds; for delays, use --nemesis=latency")
         if self.attach:
             raise PlanError(
                 f"--attach {option}: a running cluster keeps its distances; leave out one of the two flags"

@@ -16,6 +16,7 @@ from crosswind.clusters.user.layout import MOST_OF_A_ROLE
 from crosswind.harness.adapters.backends import backend_of, check_installed, new_cluster
 from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.errors import PlanError
+from crosswind.harness.planning.clouds import clouds_of
 from crosswind.harness.planning.network import SIDE_CONTAINER, for_script
 from crosswind.harness.planning.plan import SIMULATOR, Plan
 from crosswind.harness.protocols import Cluster
@@ -129,5 +130,6 @@ def maker(
 
 def _new_stack(system: Description, seed: int, directory: Path) -> StackCluster:
     cluster = StackCluster(system, seed, (), data_dir=directory)
+    cluster.place(clouds_of(cluster.description, cluster.roles))
     cluster.on_start = learn_settings
     return cluster

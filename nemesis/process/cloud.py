@@ -19,9 +19,7 @@ WEIGHTS = {"leader": 2, "one": 1}
 
 class Cloud(BaseNemesis):
     name = "cloud"
-    about = About(
-        "kills everything in one of the orchestrator's clouds, for 5.5–8 s", "all are gone, and come back"
-    )
+    about = About("kills everything in one cloud, for 5.5–8 s", "all are gone, and come back")
     does = Does({"processes", "unsynced", "services"}, restarts=True, outage=True, deposes=True)
     needs = frozenset({"kill"})
     aimable = True

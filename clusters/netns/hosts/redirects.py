@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import socket
+import struct
 from collections.abc import Collection, Mapping
 from ipaddress import ip_address
+from itertools import product
 from typing import Any
 
 from pyroute2.netlink import NETLINK_NETFILTER, NLM_F_APPEND, NLM_F_CREATE
@@ -26,6 +28,16 @@ _CLOSED_PORT = 65_535
 # The (hook, priority) of the chain for outgoing packets.
 _OUTPUT = (3, -100)
 EVERY_PORT = 0
+# From linux/netfilter_ipv4.h.
+_SO_ORIGINAL_DST = 80
+# family, port, address, padding
+_SOCKADDR_IN = struct.Struct("!2xH4s8x")
+
+
+def original_destination(caller: socket.socket) -> tuple[str, int]:
+    """Return the address that the caller of a redirected connection has dialled. Raises OSError."""
+    port, host = _SOCKADDR_IN.unpack(caller.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, _SOCKADDR_IN.size))
+    return socket.inet_ntoa(host), port
 
 
 def stand_in(caller: str) -> str:
@@ -33,22 +45,20 @@ def stand_in(caller: str) -> str:
     return f"127.{caller.partition('.')[2]}"
 
 
-def redirect(ports: Mapping[int, int], callers: Collection[str], spared: Collection[str] = ()) -> None:
+def redirect(ports: Mapping[int, int], callers: Collection[str], *, only_callers: bool = False) -> None:
     """Add the redirect rules to this thread's network namespace. Raises OSError.
 
     ports:   {server port or EVERY_PORT: relay port}. Connections are refused while the server is not listening
     callers: the IP addresses of the callers. The relay connects from a substitute address (`stand_in`). The rules
         translate that address back, so that the server sees the caller's address
-    spared:  the IP addresses whose connections go straight to the server
+    only_callers: whether connections from other addresses go straight to the server
     """
     changes = rules.change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, 0, name=TABLE)
     for chain, (hook_number, priority) in CHAINS.items():
         changes += _chain(chain, hook_number, priority)
-    for address in spared:
-        from_address = rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(address))
-        changes += _append_for_ipv4_tcp("ports", *from_address, *verdict(rules.NF_ACCEPT))
-    for port, relay_port in ports.items():
-        to_port = _to_port(port)
+    sources = [_from_address(caller) for caller in callers] if only_callers else [[]]
+    for source, (port, relay_port) in product(sources, ports.items()):
+        to_port = source + _to_port(port)
         is_listening = genex("socket", {"key": 0, "dreg": 1})  # This matches only if the packet has a socket.
         changes += _append_for_ipv4_tcp("ports", *to_port, is_listening, *_redirect_to(relay_port))
         # If the server is not listening, the connection goes to a closed port, and is refused. Without this rule, a
@@ -57,7 +67,7 @@ def redirect(ports: Mapping[int, int], callers: Collection[str], spared: Collect
     for caller in callers:
         changes += _append_for_ipv4_tcp(
             "callers",
-            *rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(stand_in(caller))),
+            *_from_address(stand_in(caller)),
             _load_value(socket.inet_aton(caller)),
             # Type 0 translates the source address, to the value that was just loaded into register 1.
             genex("nat", {"type": 0, "family": socket.AF_INET, "reg_addr_min": 1}),
@@ -93,6 +103,10 @@ def enclose(allowed: Collection[tuple[str, int | None]]) -> None:
 def _redirect_to(port: int) -> rules.Expressions:
     """Return the expressions that redirect a packet to a local port."""
     return [_load_value(port.to_bytes(2)), genex("redir", {"reg_proto_min": 1})]
+
+
+def _from_address(address: str) -> rules.Expressions:
+    return rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(address))
 
 
 def _to_port(port: int | None) -> rules.Expressions:

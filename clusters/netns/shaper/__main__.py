@@ -15,12 +15,12 @@ def _crash(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     os._exit(1)
 
 
-async def main() -> None:
+async def main(kind: type[Shaper] = Shaper) -> None:
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     asyncio.get_running_loop().set_exception_handler(_crash)
     requests, send = await standard_streams()
-    await serve(requests, Shaper(), send)
+    await serve(requests, kind(), send)
 
 
 if __name__ == "__main__":

@@ -58,6 +58,7 @@ class Shaper:
     def __init__(self) -> None:
         self._seed = 0
         self._delay_s = 0.0
+        self._delays_s: dict[tuple[str, str], float] = {}
         self._ends: dict[str, End] = {}
         self._shaped_ends: dict[str, _ShapedEnd] = {}  # the ends that have a namespace
         self._links: dict[tuple[str, str], Link] = {}
@@ -69,6 +70,10 @@ class Shaper:
     async def configure(self, seed: int, delay_ms: float) -> None:
         self._seed = seed
         self._delay_s = delay_ms / 1e3
+
+    async def set_delays(self, delays_s: list[tuple[str, str, float]]) -> None:
+        """Give some links their own constant delay, as (sender, receiver, delay). Call this before the first `move`."""
+        self._delays_s = {(sender, receiver): delay_s for sender, receiver, delay_s in delays_s}
 
     async def callers(self, node: str, port: int) -> list[int]:
         """Return the source ports of the connections to a node's port."""
@@ -187,7 +192,7 @@ class Shaper:
             polled = CLIENTS in (sender, receiver)
             self._links[sender, receiver] = Link(
                 f"{self._seed}/{sender}->{receiver}",
-                0 if polled else self._delay_s,
+                0 if polled else self._delays_s.get((sender, receiver), self._delay_s),
                 lambda port: (
                     sender in self._shaped_ends and self._shaped_ends[sender].connections.listens(port)
                 ),

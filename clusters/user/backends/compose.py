@@ -1,6 +1,9 @@
 """A cluster defined by a user's Docker Compose file. Some of the file's services are the nodes (system/interface.py).
 
 Each run starts a copy of the file (compose_copy.py), and injects network faults from outside the nodes (sidecar.py).
+
+A container gets a new network namespace at each start, and talks before any rule can be put there. Distances and the
+relays of scenarios must hold from its first packet on. For these, each node joins a holder's namespace (holders.py).
 """
 
 from __future__ import annotations
@@ -21,13 +24,13 @@ from typing import TYPE_CHECKING, Any
 
 from crosswind._polling import until
 from crosswind._stored_texts import NOT_READY
-from crosswind.clusters.container import compose_command, compose_copy, sniffing
+from crosswind.clusters.container import compose_command, compose_copy, holders, sniffing
 from crosswind.clusters.container.addresses import addresses_of, end_of, machine_of
 from crosswind.clusters.container.compose_copy import Member
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S, Containers
 from crosswind.clusters.container.engine import SERVICE_LABEL, Condition, Engine
 from crosswind.clusters.container.leftovers import free_slot
-from crosswind.clusters.container.sidecar import exec_command, image, service, start_shaper
+from crosswind.clusters.container.sidecar import check_clock, exec_command, image, service, start_shaper
 from crosswind.clusters.disks.of_nodes import Disks, HasDisks
 from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
@@ -45,6 +48,7 @@ from crosswind.system.interface import Address, Node
 
 if TYPE_CHECKING:
     from crosswind._records import ProcessReports
+    from crosswind.clusters.wire.recorder import RaftRecorder
 
 # Images may have to be pulled or built.
 UP_WITHIN_S = 900.0
@@ -60,6 +64,7 @@ class _Project:
     names:     {node: its container}
     members:   {node: (service, replica number)}
     followers: {node: the containers that share its network namespace}
+    renewed:   the nodes whose holders restart with them, because they expect a network that they have not changed yet
     """
 
     engine: Engine
@@ -68,9 +73,13 @@ class _Project:
     names: dict[str, str]
     members: dict[str, Member] = field(default_factory=dict)
     followers: dict[str, list[str]] = field(default_factory=dict)
+    renewed: set[str] = field(default_factory=set)
     failures: asyncio.Queue[ClusterError] = field(default_factory=asyncio.Queue)
     supervision: Supervision | None = None
     sniffer: Pipe | None = None
+
+    def container(self, service: str) -> str:
+        return f"{self.slot.project}-{service}-1"
 
 
 class ComposeCluster(HasNetwork, Described, HasDisks):
@@ -78,11 +87,14 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     Clients run on this machine and are never cut off.
     disks: whether the nodes' volumes are on disks that can lose power (disks/). Some faults need this
+    relays: whether Raft's messages pass relays, which scenarios need. Otherwise a sniffer reads them
     """
 
     name = "compose"
     in_containers = True
     reads_traffic = True
+    holds_traffic = True
+    has_distances = True
     capabilities = BETWEEN_NODES | {"reset", "lose-reply", "pause", "kill", "power", "disk", "disk-files"}
 
     def __init__(
@@ -93,6 +105,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         *,
         data_dir: Path,
         disks: bool = False,
+        relays: bool = False,
     ) -> None:
         super().__init__(system, seed, nodes)
         self._seed = seed
@@ -100,6 +113,17 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         self._project: _Project | None = None
         self._locating = asyncio.Lock()
         self._disks = Disks(private=False) if disks else None
+        self._has_relays = relays
+
+    @property
+    def _has_holders(self) -> bool:
+        return self._has_relays or bool(self.clouds.round_trips_ms)
+
+    @property
+    def raft_links(self) -> RaftRecorder:
+        if self.raft_recorder is None or not self._has_relays:
+            raise ClusterError("a scenario needs a cluster that relays Raft's messages")
+        return self.raft_recorder
 
     @staticmethod
     def check(system: Any) -> None:
@@ -163,8 +187,40 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             raise
 
     async def _create(self, project: _Project) -> None:
-        """Start all containers of a copy of the Compose file, and then the shaper, which injects network faults."""
+        """Start all containers of a copy of the Compose file, and the shaper, which injects network faults."""
         user_file = await asyncio.to_thread(compose_copy.read, self.description)
+        copy = await self._copy_of(user_file, project)
+        file = self._data_dir / "compose.json"
+        file.write_text(json.dumps(copy, indent=2))
+        # The copy reads no `.env`, but Compose takes the values of secrets from variables only now.
+        variables = await asyncio.to_thread(compose_copy.secret_variables, self.description, user_file)
+
+        async def up(*options: str) -> None:
+            arguments = ["--env-file", os.devnull, "-p", project.slot.project, "up", *options]
+            await compose_command.run([file], arguments, variables, UP_WITHIN_S)
+
+        # The capture and the distances must begin before the first election.
+        await up("--no-start", "--build")
+        if sniffing.SERVICE in copy["services"]:
+            project.sniffer = await sniffing.start(project.engine, project.slot.project)
+        await self._start_network(project)
+
+        self.started_ns = time.monotonic_ns()
+        await up("--detach", "--no-recreate", "--no-build")
+        await self._locate_nodes(project)
+        if self.raft_recorder:
+            for node in self.nodes:
+                self.raft_recorder.transcript.note_start(node, 0)
+            ask = (
+                partial(project.sniffer.ask, timeout_s=ANSWERS_WITHIN_S)
+                if project.sniffer
+                else self._shaper.ask
+            )
+            self.raft_recorder.start(partial(ask, "take_capture"))
+
+    async def _copy_of(self, user_file: Facts, project: _Project) -> Facts:
+        """Return this cluster's copy of the Compose file, after mounting the disks that it names."""
+        compose_copy.check_data(user_file)  # The file may have changed since the plan was checked.
         project.members = compose_copy.members(self.nodes, user_file)
         copy = compose_copy.make(
             user_file,
@@ -177,27 +233,40 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             disks = {node: self._data_dir / node / "disk" for node in self.nodes}
             await self._disks.mount(disks)
             compose_copy.put_on_disks(copy, project.members, disks)
-        if self.raft_recorder:
-            copy["services"][sniffing.SERVICE] = sniffing.service(copy["services"][compose_copy.SIDE])
+        services = copy["services"]
+        if self._has_holders:
+            project.members = holders.add_holders(copy, project.members)
+            project.renewed = {
+                node
+                for node, (name, _) in project.members.items()
+                if holders.may_change_network(services[name])
+            }
+        if self.raft_recorder and not self._has_relays:
+            services[sniffing.SERVICE] = sniffing.service(services[compose_copy.SIDE])
+        return copy
 
-        file = self._data_dir / "compose.json"
-        file.write_text(json.dumps(copy, indent=2))
-        options = ["--env-file", os.devnull, "-p", project.slot.project, "up"]
-        # The copy reads no `.env`, but Compose takes the values of secrets from variables only now.
-        variables = await asyncio.to_thread(compose_copy.secret_variables, self.description, user_file)
-        if self.raft_recorder:  # The capture must begin before the first election.
-            await compose_command.run([file], [*options, "--no-start", "--build"], variables, UP_WITHIN_S)
-            project.sniffer = await sniffing.start(project.engine, project.slot.project)
-        options += ["--detach", "--no-recreate" if project.sniffer else "--build"]
-        await compose_command.run([file], options, variables, UP_WITHIN_S)
+    async def _start_network(self, project: _Project) -> None:
+        """Start the shaper, and the holders with their distances and relays."""
+        side = project.container(compose_copy.SIDE)
+        await project.engine.start(side)
+        shaper = asyncio.create_task(
+            start_shaper(exec_command(side), self._seed, project.failures.put_nowait, relays=self._has_relays)
+        )
+        try:
+            if self._has_holders:
+                # One at a time, because Docker 20.10 can deadlock if several network endpoints change at once.
+                for node in self.nodes:
+                    await project.engine.start(project.container(holders.holder_of(node)))
+        finally:
+            self._network = await shaper
 
-        python = exec_command(f"{project.slot.project}-{compose_copy.SIDE}-1")
-        self._network = await start_shaper(python, self._seed, project.failures.put_nowait)
-        await self._locate_nodes(project)
-        if self.raft_recorder and project.sniffer:
-            for node in self.nodes:
-                self.raft_recorder.transcript.note_start(node, 0)
-            self.raft_recorder.start(partial(project.sniffer.ask, "take_capture", timeout_s=ANSWERS_WITHIN_S))
+        if self._has_holders:
+            await self._shaper.ask("set_delays", delays_s=self.clouds.delays_s())
+            await self._locate_nodes(project)
+        if self.raft_recorder and self._has_relays:
+            asked_ns = time.monotonic_ns()
+            check_clock(asked_ns, (await self._shaper.ask("take_capture"))["until_ns"])
+            await self._shaper.ask("capture", nodes=self.raft_recorder.nodes)
 
     async def stop(self) -> None:
         """Remove every container, network and volume of this run. Idempotent."""
@@ -293,13 +362,13 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         project = self._running("kill")
         results = await project.containers.kill(nodes)
-        await self._locate_nodes(project)
+        await self._follow_nodes(project)
         return results
 
     async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         project = self._running("stop_nodes")
         results = await project.containers.stop(nodes)
-        await self._locate_nodes(project)
+        await self._follow_nodes(project)
         for result in results.values():
             if host.obeyed(result["exit_code"]):
                 result["exit_code"] = 0
@@ -315,7 +384,11 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         return results
 
     async def _start_containers(self, project: _Project, nodes: Sequence[str]) -> ProcessReports:
-        if self.raft_recorder is None:
+        if self._has_holders:
+            for node in nodes:
+                if not await self._runs(node):
+                    await self._prepare_restart(project, node)
+        if self.raft_recorder is None or self._has_holders:
             return await project.containers.start(nodes)
         # A node may get the address that another had. So its traffic is read only once it has been located.
         async with self.raft_recorder.paused():
@@ -325,6 +398,19 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                 if not result["was_pid"]:
                     self.raft_recorder.transcript.note_start(node, started_ns)
             return results
+
+    async def _prepare_restart(self, project: _Project, node: str) -> None:
+        """Prepare the start of a node that has a holder. The recorder goes on, since held messages wait for it."""
+        if node in project.renewed:
+            holder = project.container(holders.holder_of(node))
+            async with self._locating:
+                # The shaper must let go of the namespace first, so that no relay uses it after its end.
+                await self._tell_shaper(project, without=node)
+                await project.engine.kill(holder)
+                await project.engine.start(holder)
+                await self._tell_shaper(project)
+        if self.raft_recorder:
+            self.raft_recorder.transcript.note_start(node, time.monotonic_ns())
 
     async def _runs(self, node: str) -> bool:
         project = self._running("start_nodes")
@@ -360,7 +446,12 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                 await project.engine.start(follower)
 
     async def _started(self, node: str, condition: Condition) -> None:
-        await self._locate_nodes(self._running("start_nodes"))
+        await self._follow_nodes(self._running("start_nodes"))
+
+    async def _follow_nodes(self, project: _Project) -> None:
+        """Locate the nodes after one has started or ended, unless holders keep their addresses."""
+        if not self._has_holders:
+            await self._locate_nodes(project)
 
     async def _until_ready(self, project: _Project, node: str) -> None:
         """Wait until a node is ready. Raises ClusterError, with the end of its log, if it ends or takes too long."""
@@ -387,43 +478,48 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         A container may get a new address at each start, even one that another node had before.
         """
         async with self._locating:
-            containers = {}  # {(service, replica number): the result of `docker inspect`}
-            for container in await project.engine.containers(project.slot.project):
-                labels = container["Config"]["Labels"]
-                containers[labels[SERVICE_LABEL], int(labels[NUMBER_LABEL])] = container
+            await self._tell_shaper(project)
 
-            ends = {CLIENTS: machine_of(containers.values())}
-            for node, member in project.members.items():
-                # Each node is removed from `containers`, so that after the loop it holds only the other containers.
-                container = containers.pop(member)
-                project.names[node] = _container_name(container)
-                project.followers[node] = [
-                    _container_name(other)
-                    for other in containers.values()
-                    if other["HostConfig"]["NetworkMode"] == f"container:{container['Id']}"
-                ]
-                if container["State"]["Running"]:
-                    ends[node] = end_of(container)
-                addresses = {
-                    name: _address(container, port) for name, port in self.layout.ports[node].items()
-                }
-                self._direct_nodes[node] = Node(
-                    node,
-                    self._data_dir / node,
-                    listen=addresses,
-                    address=addresses,
-                    role=self.roles[node],
-                    shell=self._shell(node),
-                )
-            if self.raft_recorder:
-                names = self.raft_recorder.transcript.names
-                # Another container may have got the address of a node that has ended.
-                for address in addresses_of(containers.values()):
-                    names.pop(address, None)
-                for name, end in ends.items():
-                    names.update(dict.fromkeys(end.addresses, name))
-            assert self._network is not None
-            await self._network.move(ends, others=addresses_of(containers.values()))
+    async def _tell_shaper(self, project: _Project, without: str | None = None) -> None:
+        """Do the work of `_locate_nodes`, whose lock the caller holds. The node `without` counts as gone."""
+        containers = {}  # {(service, replica number): the result of `docker inspect`}
+        for container in await project.engine.containers(project.slot.project):
+            labels = container["Config"]["Labels"]
+            containers[labels[SERVICE_LABEL], int(labels[NUMBER_LABEL])] = container
+
+        ends = {CLIENTS: machine_of(containers.values())}
+        for node, member in project.members.items():
+            # Each node is removed from `containers`, so that after the loop it holds only the other containers.
+            container = containers.pop(member)
+            project.names[node] = _container_name(container)
+            project.followers[node] = [
+                _container_name(other)
+                for other in containers.values()
+                if other["HostConfig"]["NetworkMode"] == f"container:{container['Id']}"
+            ]
+            if self._has_holders:
+                container = containers.pop((holders.holder_of(node), 1))
+            if container["State"]["Running"] and node != without:
+                ends[node] = end_of(container)
+            addresses = {name: _address(container, port) for name, port in self.layout.ports[node].items()}
+            self._direct_nodes[node] = Node(
+                node,
+                self._data_dir / node,
+                listen=addresses,
+                address=addresses,
+                role=self.roles[node],
+                zone=self.zones.get(node, ""),
+                shell=self._shell(node),
+            )
+        if self.raft_recorder:
+            names = self.raft_recorder.transcript.names
+            # Another container may have got the address of a node that has ended.
+            for address in addresses_of(containers.values()):
+                names.pop(address, None)
+            for name, end in ends.items():
+                names.update(dict.fromkeys(end.addresses, name))
+        assert self._network is not None
+        await self._network.move(ends, others=addresses_of(containers.values()))
 
     def _running(self, operation: str) -> _Project:
         if self._project is None:

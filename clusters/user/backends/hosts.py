@@ -57,6 +57,7 @@ class HostsCluster(HasNetwork, SystemCluster):
             self._switch.open(self.nodes)
         finally:
             self._network = await shaper
+        await self._network.ask("set_delays", delays_s=self.clouds.delays_s())
         await self._network.move(self._switch.ends)
         await self._ask("open_processes")
 

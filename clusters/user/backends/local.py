@@ -7,6 +7,7 @@ import contextlib
 import shutil
 import socket
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -51,6 +52,7 @@ class SystemCluster(Members, Versions, HasPoints):
     delay_s = DELAY_S
     reads_traffic = True
     holds_traffic = True
+    has_distances = True
     capabilities = Members.capabilities | {"split", "reset", "lose-reply", "close", "delay-request", "points"}
 
     def __init__(
@@ -113,6 +115,7 @@ class SystemCluster(Members, Versions, HasPoints):
                 await self._open()
             # If `decrypt` names links, the proxies begin to terminate TLS on them around this block.
             async with self.decryption.starting(self._peer_nodes, self.external):
+                self.started_ns = time.monotonic_ns()
                 await self._start_roles()
                 await self._until_usable()
             if self._disks:
@@ -163,6 +166,7 @@ class SystemCluster(Members, Versions, HasPoints):
             nodes=list(self.nodes),
             ports=dict(self.layout.ports),
             delay_s=self.delay_s,
+            delays_s=self.clouds.delays_s(),
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
             harmless=declared_harmless + idle_udp,
@@ -215,6 +219,7 @@ class SystemCluster(Members, Versions, HasPoints):
                 listen=real,
                 address=public if self._has_links else real,
                 role=self.roles[name],
+                zone=self.zones.get(name, ""),
                 shell=self._shell(name),
             )
             # The harness dials the real addresses. A role may name another port for it to use (`direct_ports`).
@@ -257,6 +262,9 @@ class SystemCluster(Members, Versions, HasPoints):
 
     def _client_nodes(self) -> Mapping[str, Node]:
         return self._peer_nodes if self.has_client_links else self._direct_nodes
+
+    async def _round_trips_ms(self, links: Sequence[Pair]) -> list[float | None]:
+        return list((await self._ask("round_trips", links=list(links)))["ms"])
 
     async def reset(self, links: Sequence[Pair]) -> CallReports:
         return await self._ask("reset", links=list(links))

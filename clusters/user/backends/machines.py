@@ -77,6 +77,7 @@ class SshCluster(HasNetwork, SystemCluster):
 
     name = "ssh"
     reads_traffic = False
+    has_distances = False
     capabilities = HostsCluster.capabilities
     bind_hint = "; does another program on its machine use that port?"
 

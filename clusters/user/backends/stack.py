@@ -35,11 +35,13 @@ from crosswind.clusters.user.base import POLL_S
 from crosswind.clusters.user.forwarding import Forwarding
 from crosswind.clusters.user.layout import Layout
 from crosswind.clusters.user.roles import NEWS_S
+from crosswind.system.description import Description
 from crosswind.system.interface import Node
 from crosswind.system.servers import rabbitmq_census
 
 if TYPE_CHECKING:
     from crosswind._records import ProcessReports
+    from crosswind.clusters.wire.declaration import Declaration
 
 # How long to wait for what may never come: a port that only an image declares, or that only a debugger would open.
 PORT_S = 3.0
@@ -58,7 +60,7 @@ class StackCluster(SystemCluster):
     """
 
     name = "stack"
-    reads_traffic = False
+    holds_traffic = False
     capabilities = frozenset(
         {"cut", "hold", "delay", "pause", "kill", "reset", "lose-reply", "close", "delay-request"}
     )
@@ -115,6 +117,12 @@ class StackCluster(SystemCluster):
         served = [name for name in roles if self._services[name].published] or roles
         return Layout(roles, {name: {} for name in roles}, tuple(served), equal=False)
 
+    @classmethod
+    def raft_of(cls, description: Description, layout: Layout) -> Declaration | None:
+        """Check `raft` against the ports that the class names, because the layout has none."""
+        ports = {name: _named_ports(description, role) for name, role in layout.roles.items()}
+        return super().raft_of(description, replace(layout, ports=ports))
+
     # Starting and stopping.
 
     async def _open(self) -> None:
@@ -165,10 +173,15 @@ class StackCluster(SystemCluster):
             tells_refusals=bool(self._enclosure),
             harmless=[harmless] if isinstance(harmless, str) else list(harmless),
             delay_s=self.delay_s,
+            delays_s=self.clouds.delays_s(),
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
         )
         self._forwarding.notify = self._supervision.notify
+        if self.raft_recorder:
+            asked_ns = time.monotonic_ns()
+            sidecar.check_clock(asked_ns, (await self._ask("take_capture"))["until_ns"])
+            await self._record(self.raft_recorder)
 
     def _may_reach(self, name: str) -> list[str]:
         """Return the hosts outside the cluster that a container may connect to."""
@@ -241,7 +254,13 @@ class StackCluster(SystemCluster):
     async def _first_start(self, name: str) -> None:
         self._images[name] = await self._held.engine.image_settings(self._held.image(name))
         self._direct_nodes[name] = self._peer_nodes[name] = Node(
-            name, self._data_dir / name, {}, {}, role=self.roles[name], shell=self._shell(name)
+            name,
+            self._data_dir / name,
+            {},
+            {},
+            role=self.roles[name],
+            zone=self.zones.get(name, ""),
+            shell=self._shell(name),
         )
         self._was_ready.add(name)  # so that its restart policy holds from the beginning
         await self.start_nodes([name])
@@ -315,9 +334,7 @@ class StackCluster(SystemCluster):
         ports = [port for port in dict.fromkeys([*declared_ports, *open_ports]) if port in open_ports]
         self._ports[name] = ports
 
-        # The user's `ports` is {name: number}, either for all roles or under each role's name.
-        user_ports = self.description.ports or {}
-        named_ports = user_ports.get(self.roles[name], user_ports)
+        named_ports = _named_ports(self.description, self.roles[name])
         # The harness' own addresses bypass the client's link. The test's addresses lead through it.
         for nodes, direct in ((self._direct_nodes, True), (self._peer_nodes, False)):
             forwarded = {port: await self._forwarding.address(name, port, direct=direct) for port in ports}
@@ -474,6 +491,8 @@ class StackCluster(SystemCluster):
         self._starting.add(name)
 
         await self._ask("starting", name=name)
+        if self.raft_recorder:
+            self.raft_recorder.transcript.note_start(name, time.monotonic_ns())
         self._pids[name], exit_code = await self._start_container(name)
         self._exit_tasks[name] = asyncio.create_task(self._watch_exit(name, exit_code))
         self._started_s[name] = time.monotonic()
@@ -508,7 +527,7 @@ class StackCluster(SystemCluster):
     async def _ask_if_leader(self, name: str) -> bool | None:
         if self._descriptions[name].leads:
             return await super()._ask_if_leader(name)
-        return False if await self._runs(name) else None
+        return self._leads_by_messages(name) if await self._runs(name) else None
 
     async def hear_exits(self) -> None:
         """Wait until the engine has reported the exits of the containers whose programs have ended."""
@@ -579,3 +598,10 @@ class StackCluster(SystemCluster):
         mirror = self._data_dir / f"{name}.mirror"
         files = self._log_settings[name].files
         return output | await copy_logs(self._held.engine, self._held.container(name), files, mirror)
+
+
+def _named_ports(description: Description, role: str) -> Mapping[str, int]:
+    """Return {name: number}. The class's `ports` has these either for all roles, or under each role's name."""
+    ports = description.ports or {}
+    named_ports: Mapping[str, int] = ports.get(role, ports)
+    return named_ports
