@@ -23,8 +23,7 @@ from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import Source
 from crosswind.clusters.logs.follower import LogFollower
 from crosswind.clusters.logs.settings import LogSettings
-from crosswind.clusters.machine.addresses import accepts_at_once
-from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.machine.addresses import Pair, accepts_at_once
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.open_files import written_outside
 from crosswind.clusters.user.actions import actions_of

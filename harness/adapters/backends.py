@@ -20,6 +20,7 @@ from crosswind.harness.planning.network import (
     SSH,
 )
 from crosswind.nemesis import NEMESES
+from crosswind.nemesis.process.cloud import Cloud
 from crosswind.nemesis.schedule import lacking
 from crosswind.reports.secrets import learn_settings
 from crosswind.system.description import Description
@@ -72,10 +73,12 @@ def node_names(system: Description, nodes: int) -> tuple[str, ...]:
 def supported(backend: Backend, system: Any) -> list[str]:
     """Return the nemeses that a kind of cluster supports for a system."""
     offered = backend.offers(system)
+    # For a class that says nothing of clouds, `cloud` is only another kill. So it is not listed, and hunts skip it.
+    unlisted = backend.unfit if Description.of(system).has_clouds else (*backend.unfit, Cloud.name)
     return [
         name
         for name, nemesis in NEMESES.items()
-        if nemesis.on == "nodes" and not lacking(nemesis, offered) and name not in backend.unfit
+        if nemesis.on == "nodes" and not lacking(nemesis, offered) and name not in unlisted
     ]
 
 

@@ -178,9 +178,7 @@ class UserSystem(System[Described]):
             return in_background(actions_of(self.description)) if self.description.has_actions else []
 
     def _nemeses_on(self, network: str | None) -> list[str]:
-        names = supported(backend_of(self.description, network), self.description)
-        # For a class that says nothing of clouds, `cloud` is only another kill. It then runs only on request.
-        return [name for name in names if name != Cloud.name or self.description.has_clouds]
+        return supported(backend_of(self.description, network), self.description)
 
     def layout(self, nodes: int) -> Layout:
         """Return the layout of the system's nodes. `nodes` is their number, unless the class lists its own nodes."""
@@ -358,9 +356,11 @@ class UserSystem(System[Described]):
 
     def _check_faults_supported(self, plan: Plan) -> None:
         """Raise PlanError for a built-in fault that the system does not support on the plan's network."""
-        supported_faults = supported(backend_of(self.description, plan.network), self.description)
+        supported_faults = self._nemeses_on(plan.network)
         for name in plan.faults():
             if name not in NEMESES or name in supported_faults:
+                continue
+            if name == Cloud.name and name not in self.backend.unfit:  # It runs on request; see `supported`.
                 continue
             if "elections" in NEMESES[name].needs and not self.description.has_leaders:
                 condition = " without the method `leads`"
