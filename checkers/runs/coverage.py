@@ -2,7 +2,8 @@
 
 The verdict is vacuous in each of these cases:
 
-- Fewer than OK_OPERATIONS operations succeeded, or all operations of one kind failed.
+- Fewer than OK_OPERATIONS operations succeeded, or all operations of one kind failed. If only a few deletes
+  failed, the run counts as one without deletes, and a warning says so.
 - A planned nemesis injected no fault, or no operation was in flight during its faults.
 - There is no proof that a fault took effect, or the system's own traffic refutes the proof (refuted.py).
 - There is no proof that the two faults of a pair happened in the planned order (pairs.py).
@@ -26,6 +27,7 @@ from typing import TYPE_CHECKING
 from crosswind._stored_texts import HEAL_FAILED
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.runs.calm import still_harmed
+from crosswind.checkers.runs.deletes import delete_methods
 from crosswind.checkers.runs.maintained import (
     background_actions,
     broken_actions,
@@ -119,6 +121,7 @@ def coverage(history: History) -> Verdict:
     warnings += unfinished_upgrades(history, faults)
     warnings += failing_while_mixed(history, faults, calls)
     warnings += _unfilled(history)
+    warnings += _untested_deletes(invoked, ok, history).values()
     warnings += unexpected_errors(history)
     if slow_hint and not unverified_end and not too_few:
         warnings.append(slow_hint)
@@ -173,7 +176,7 @@ def workload_coverage(history: History) -> Verdict:
         f"{ok.total()} of {invoked.total()} operations succeeded{during}",
         unknown=list(_unanswered(history)),
         vacuous=vacuous,
-        warnings=list(_unfilled(history)),
+        warnings=[*_unfilled(history), *_untested_deletes(invoked, ok, history).values()],
         evidence={"invoked": dict(sorted(invoked.items())), "ok": dict(sorted(ok.items()))},
     )
 
@@ -241,9 +244,22 @@ def _too_few(invoked: Counter[str], ok: Counter[str], history: History) -> Itera
     succeeded = ok.total() - roll_call_successes
     if succeeded < OK_OPERATIONS:
         yield f"only {count(succeeded, 'operation')} succeeded; expected at least {OK_OPERATIONS}"
+    untested_deletes = _untested_deletes(invoked, ok, history)
     for f in sorted(invoked):
-        if not ok[f]:
+        if not ok[f] and f not in untested_deletes:
             yield f"none of {invoked[f]} {f} operations succeeded"
+
+
+def _untested_deletes(invoked: Counter[str], ok: Counter[str], history: History) -> dict[str, str]:
+    """Return {method: warning} for deletes that are known to work, but were so few that all have failed by chance.
+
+    Each other kind of operation has a success in the history, from its rehearsal.
+    """
+    return {
+        f: f"deletes were not tested, since none of {invoked[f]} {f} operations succeeded"
+        for f in delete_methods(history)
+        if 0 < invoked[f] < OK_OPERATIONS and not ok[f]
+    }
 
 
 def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from crosswind.checkers.history import History
+from crosswind.checkers.shared import prefix_of
 from crosswind.checkers.verdict import Verdict
 
 # The anomalies that result if a method deletes too little, too much or too late.
@@ -24,6 +25,26 @@ def about_deletes(history: History, verdicts: Sequence[Verdict]) -> Iterator[str
             yield f"{workload} did not try deletes, since {deletes['why_not']}; {remedy}"
         elif "why_not" not in deletes and _failed_before_faults(history, verdicts, workload):
             yield f"{workload} used Client.{method} as a delete, which must be done when it returns; {remedy}"
+
+
+def delete_methods(history: History) -> list[str]:
+    """Return the client's methods that have deleted data in the test before the run. The history lacks that test."""
+    return [
+        deletes["method"] for deletes in history.facts.get("deletes", {}).values() if "why_not" not in deletes
+    ]
+
+
+def why_no_deletes(history: History) -> dict[str, str]:
+    """Return {a workload that can delete: why it deleted nothing, or "" if it did}."""
+    from crosswind.checkers.online.stored import table_of  # with numpy
+
+    successes = table_of(history).functions("ok")
+    reasons = {}
+    for workload, deletes in history.facts.get("deletes", {}).items():
+        method = deletes["method"]
+        has_deleted = successes[method] or successes[prefix_of(workload) + method]
+        reasons[workload] = "" if has_deleted else deletes.get("why_not", f"no {method} succeeded")
+    return reasons
 
 
 def _failed_before_faults(history: History, verdicts: Sequence[Verdict], workload: str) -> bool:
