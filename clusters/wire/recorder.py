@@ -100,7 +100,8 @@ class RaftRecorder:
             return
         unreadable = transcript.unreadable
         is_from_nodes = unreadable and (unreadable.sender or not transcript.message_count)
-        if unreadable and is_from_nodes and transcript.until_ns - unreadable.time_ns > _MAX_UNREADABLE_NS:
+        is_overdue = unreadable and transcript.until_ns - unreadable.time_ns > _MAX_UNREADABLE_NS
+        if is_from_nodes and is_overdue and not transcript.shared_ports.awaits_prefix:
             raise ClusterError(f"Raft: {self.summary()}")
         if expects_messages and not transcript.message_count and self._why_unread():
             raise ClusterError(f"Raft: {self.summary()}")

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _FIRST_BYTES = 14
 # How HTTP, hashicorp/raft and gob may begin. A shorter message of any other format must not go unnoticed.
 _KNOWN_BEGINNING = re.compile(
-    rb"[A-Z]{0,7}|[A-Z]{3,7} ([/h*].*)?|.?[\x00-\x04]([\x81-\x8f].*)?|.([\x7f\xff].*)?", re.DOTALL
+    rb"[A-Z]{0,7}|[A-Z]{3,7} ([/h*].*)?|(.|[A-Z]*)[\x00-\x04]([\x81-\x8f].*)?|.([\x7f\xff].*)?", re.DOTALL
 )
 # A call's number, a map, and a key. Consul's and Nomad's other RPCs look alike, but have `Seq` and `ServiceMethod`.
 _HASHICORP = re.compile(rb"(?P<prefix>.{0,8}?)[\x00-\x04][\x81-\x8f][\xa1-\xbf](?!Se)[A-Z]", re.DOTALL)

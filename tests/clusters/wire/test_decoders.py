@@ -11,6 +11,7 @@ from crosswind._raft_messages import (
     AppendEntries,
     AppendEntriesReply,
     Entry,
+    HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
     Message,
@@ -19,6 +20,7 @@ from crosswind._raft_messages import (
 )
 from crosswind.clusters.wire.decoders.gob import Gob
 from tests.checkers.raft.transcripts import verdicts_on
+from tests.clusters.wire.libraries import CARRIERS
 from tests.clusters.wire.traffic import FORMATS, SAMPLES, Wire, json_line
 
 _GOB_ENTRIES = (
@@ -36,7 +38,28 @@ _GOB = [
 ]
 _VOTE = [(1, RequestVote(2, 5, 1)), (1, RequestVoteReply(2, True))]
 _STREAMED = [_VOTE[0], (2, AppendEntries(2, 5, 1, 4)), _VOTE[1], (2, AppendEntriesReply(2, True))]
+_NEW_MEMBERS = AppendEntries(2, 5, 1, 4, (Entry(2, ANY, 6, is_configuration=True),))
+_EACH_KIND = [
+    RequestVote(2, 0, 0, is_pre_vote=True),
+    RequestVoteReply(1, False, is_pre_vote=True),
+    RequestVote(2, 5, 1),
+    RequestVoteReply(2, True),
+    _NEW_MEMBERS,
+    AppendEntriesReply(2, True, 6),
+    AppendEntriesReply(2, False, 0),
+    AppendEntriesReply(3, False, 0),
+    AppendEntries(2, 0, 0, 6),
+    HeartbeatReply(2),
+    InstallSnapshot(2, 5, 1),
+]
 EXPECTED = {
+    **{name: [(None, body) for body in _EACH_KIND] for name in CARRIERS},
+    "etcd-entries": [
+        (None, _NEW_MEMBERS),
+        (None, AppendEntries(2, 6, 2, 6, (Entry(2, ANY, 7), Entry(2, ANY, 8)))),
+        (None, AppendEntries(2, 8, 2, 8)),
+    ],
+    "etcd-snapshot": [(None, InstallSnapshot(2, 5, 1))],
     "streamed": _STREAMED,
     "gzip": _STREAMED,
     "grpc": [
@@ -50,13 +73,14 @@ EXPECTED = {
     "gob-over-http": _GOB,
     "hashicorp": [
         (1, RequestVote(2, 5, 1, is_pre_vote=True)),
-        (2, AppendEntries(2, 5, 1, 4, (Entry(2, ANY, 6, is_configuration=True),))),
+        (2, _NEW_MEMBERS),
         (1, RequestVoteReply(2, True, is_pre_vote=True)),
         (3, InstallSnapshot(2, 5, 1)),
         (3, InstallSnapshotReply(2, True)),
     ],
     "function": _VOTE,
 }
+EXPECTED |= dict.fromkeys(("hashicorp-byte", "hashicorp-word"), EXPECTED["hashicorp"])
 
 
 @pytest.mark.parametrize("name", FORMATS)

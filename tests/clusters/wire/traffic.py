@@ -16,6 +16,7 @@ from crosswind.clusters.wire.declaration import Declaration
 from crosswind.clusters.wire.recorder import RaftRecorder
 from crosswind.clusters.wire.transcript import Transcript
 from crosswind.system.orchestrator.pb import raft_pb2
+from tests.clusters.wire.libraries import CARRIERS, ETCD_ENTRIES, ETCD_SNAPSHOT
 
 SAMPLES = Path(__file__).with_name("samples")
 PORTS = {node: {"raft": 1, "gossip": 2} for node in "abc"}
@@ -149,5 +150,10 @@ FORMATS = {
     "gob": (Raft(), _GOB),
     "gob-over-http": (Raft(), _CONNECT + _GOB),
     "hashicorp": (Raft(), _hashicorp()),
+    "hashicorp-byte": (Raft(), [(False, b"\1"), *_hashicorp()]),
+    "hashicorp-word": (Raft(), [(False, b"RAFT"), *_hashicorp()]),
+    "etcd-entries": (Raft(), ETCD_ENTRIES),
+    "etcd-snapshot": (Raft(), ETCD_SNAPSHOT),
+    **{name: (Raft(), traffic) for name, traffic in CARRIERS.items()},
     "function": (Raft(decode=json_line), [line(False, {"type": "v", "data": VOTE}), line(True, GRANTED)]),
 }
