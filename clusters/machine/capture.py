@@ -42,12 +42,12 @@ class Orders(TypedDict):
 
     limits:      (connection, whether it is about the server's bytes, how many of them may pass). All others may pass
     resets:      the connections to reset
-    disconnects: the connections to reset for their callers only
+    disconnects: (connection, whether it is about the server) for each that is reset at one end only
     """
 
     limits: list[tuple[int, bool, int]]
     resets: list[int]
-    disconnects: list[int]
+    disconnects: list[tuple[int, bool]]
 
 
 class Carrier(Protocol):
@@ -55,7 +55,7 @@ class Carrier(Protocol):
 
     def pass_more(self) -> None: ...
     def reset(self) -> None: ...
-    def disconnect_caller(self) -> None: ...
+    def disconnect(self, is_server: bool) -> None: ...
 
 
 class Capture:
@@ -96,12 +96,13 @@ class Capture:
             return
 
         limits = {(connection, is_reply): limit for connection, is_reply, limit in orders["limits"]}
+        disconnects = dict(orders["disconnects"])
         for number, captured in list(self._open_connections.items()):
             if captured.carrier and number in orders["resets"]:
                 captured.carrier.reset()
                 continue
-            if captured.carrier and number in orders["disconnects"]:
-                captured.carrier.disconnect_caller()
+            if captured.carrier and number in disconnects:
+                captured.carrier.disconnect(disconnects[number])
             captured.allow([limits.get((number, side), captured.taken_bytes[side]) for side in (False, True)])
 
     def note_loss(self, reason: str) -> None:

@@ -71,7 +71,7 @@ class Connection:
         self._captured = captured
         if captured:
             captured.carrier = self
-        self._is_caller_disconnected = False
+        self._disconnected: socket.socket | None = None
         self._new_socket = new_socket
         self.counted = counted
         self._source_host = source_host
@@ -196,7 +196,8 @@ class Connection:
 
     def _max_bytes(self, is_reply: bool) -> float:
         assert self._captured
-        if is_reply and self._is_caller_disconnected:
+        receiver = self._client if is_reply else self._server
+        if self._disconnected and self._disconnected is receiver:
             return 0
         return self._captured.max_bytes[is_reply]
 
@@ -204,21 +205,22 @@ class Connection:
         for flow in (self._forward, self._backward):
             if flow and not self._closed:
                 flow.pass_more()
-        is_interception_over = self._max_bytes(False) == math.inf
-        if self._is_caller_disconnected and is_interception_over:
+        is_interception_over = math.inf in (self._max_bytes(False), self._max_bytes(True))
+        if self._disconnected and is_interception_over:
             self._loop.call_later(PARTING_S, self.reset)
 
-    def disconnect_caller(self) -> None:
-        """Reset the connection for the caller only, as a firewall between the two hosts may do.
+    def disconnect(self, is_server: bool) -> None:
+        """Reset the connection for one end only, as a firewall between the two hosts may do.
 
-        The caller's earlier bytes are still on their way. The server learns of the end only after the scenario.
+        That end's earlier bytes are still on their way. The other end learns of the reset only after the scenario.
         """
-        if self._is_caller_disconnected:
+        flow, end = (self._backward, self._server) if is_server else (self._forward, self._client)
+        if self._disconnected or not (flow and end):
             return
-        self._is_caller_disconnected = True
-        self._forward.fall_silent()
-        _linger_zero(self._client)
-        self._client.close()
+        self._disconnected = end
+        flow.fall_silent()
+        _linger_zero(end)
+        end.close()
 
     # Opening.
 

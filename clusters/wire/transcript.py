@@ -99,6 +99,8 @@ class Transcript:
         self._signatures = Signatures()
         # The ports on which Raft's messages have come from callers that the proxy could not identify.
         self._anonymous_ports: set[int] = set()
+        # For the replies to AppendEntries so far: whether each was a message of its own.
+        self._replies_are_one_way: set[bool] = set()
         self._claim: _Claim | None = None
 
     @property
@@ -106,6 +108,10 @@ class Transcript:
         """Return the first traffic that could not be read. Its sender is "" if it may have been a client's."""
         gaps = filter(None, [self._unreadable, *self.shared_ports.gaps])
         return min(gaps, key=lambda gap: (not gap.sender, gap.time_ns), default=None)
+
+    @property
+    def _is_one_way(self) -> bool:
+        return self._replies_are_one_way == {True} and not self._declaration.raft.duplex
 
     def note_start(self, node: str, time_ns: int) -> None:
         self._boots.note_start(node, time_ns)
@@ -244,7 +250,14 @@ class Transcript:
         if self.interception and len(direction.waiting) > earlier_count:
             reads = [read for _, _, read in islice(direction.waiting, earlier_count, None)]
             messages = [self._message(connection, is_reply, read, time_ns, None) for read in reads]
-            self.interception.add(connection.number, is_reply, start, direction.seen_bytes, messages)
+            self.interception.add(
+                connection.number,
+                is_reply,
+                start,
+                direction.seen_bytes,
+                messages,
+                is_one_way=self._is_one_way,
+            )
 
     def _close(self, connection: _Connection) -> None:
         for message in self._waiting(connection):
@@ -289,6 +302,8 @@ class Transcript:
             return
 
         self.message_count += 1
+        if read.kind == "AppendEntriesReply":
+            self._replies_are_one_way.add(call.is_one_way or not is_reply)
         self.voters.note_message(connection.caller, connection.server, connection.port)
         sender = connection.server if is_reply else connection.caller
         receiver = connection.caller if is_reply else connection.server

@@ -186,7 +186,7 @@ class RaftCluster:
 
     def overtake(self, request: Sent) -> None:
         """Break a held request's connection at its sender only, so that later requests come over another one."""
-        request.parcel.disconnect_caller()
+        request.parcel.disconnect_sender()
 
     def require(self, step: str, has_happened: object, *, is_chance: bool = True) -> None:
         """End the scenario unless a step has happened. If that was by chance, the scenario is tried again."""

@@ -147,6 +147,7 @@ class Traffic:
         fate = max(map(self._fate_of, messages))
         if fate != Fate.PASS:
             self.kept_count += 1
+            parcel.make_way(may_be_lost=fate == Fate.CUT)
         self._waiting.setdefault(first.connection, []).append(_Waiting(parcel, messages, fate))
         self._advance(first.connection)
         self._on_message()

@@ -82,7 +82,7 @@ def test_a_held_request_outlives_its_callers_end_of_the_connection():
     async def test():
         async with Ends().connected() as ends:
             await ends.send(b"late")
-            ends.capture.obey(orders(limits=[(1, False, 0)], disconnects=[1]))
+            ends.capture.obey(orders(limits=[(1, False, 0)], disconnects=[(1, False)]))
             with pytest.raises(ConnectionResetError):
                 await ends.replies.read(100)
 
@@ -91,6 +91,29 @@ def test_a_held_request_outlives_its_callers_end_of_the_connection():
             ends.capture.obey(None)
             with pytest.raises(ConnectionResetError):
                 await ends.requests.read(100)
+
+    asyncio.run(test())
+
+
+@pytest.mark.slow
+def test_what_a_server_has_streamed_outlives_its_end_of_the_connection():
+    async def test():
+        async with Ends().connected() as ends:
+            ends.server.write(b"late")
+
+            def is_seen():
+                return any(kind == capture.SEEN for kind, *_ in capture.events(ends.capture.take()))
+
+            assert await until(is_seen, 30, 0.002, what="the capture")
+            ends.capture.obey(orders(limits=[(1, True, 0)], disconnects=[(1, True)]))
+            with pytest.raises(ConnectionResetError):
+                await ends.requests.read(100)
+
+            ends.capture.obey(orders())
+            assert await ends.replies.read(100) == b"late"
+            ends.capture.obey(None)
+            with pytest.raises(ConnectionResetError):
+                await ends.replies.read(100)
 
     asyncio.run(test())
 

@@ -38,6 +38,9 @@ class Parcel:
         self.state = "delivered"
         self.wire.released.append(self)
 
+    def make_way(self, *, may_be_lost):
+        """Do nothing, as in a system whose replies are no messages of their own."""
+
     def reset_connection(self):
         for other in self.wire.parcels:
             if other.state == "waiting" and other.messages[0].connection == self.messages[0].connection:
