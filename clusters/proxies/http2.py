@@ -1,15 +1,22 @@
-"""Separates the control frames of an HTTP/2 connection (RFC 9113, section 4) from the frames that carry messages."""
+"""Reads the frames of HTTP/2 (RFC 9113, section 4) with hyperframe, and separates control frames from messages.
+
+hyperframe is imported late, because proxies also run where it is not installed, such as over SSH.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    import hyperframe.frame
 
 CLIENT_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEADER_BYTES = 9
 
 DATA = 0x0
 HEADERS = 0x1
+RST_STREAM = 0x3
 SETTINGS = 0x4
 PING = 0x6
 GOAWAY = 0x7
@@ -27,7 +34,7 @@ class Frame(NamedTuple):
     """An HTTP/2 frame. `size_bytes` includes the frame header."""
 
     kind: int
-    flags: int
+    ends_headers: bool
     stream: int
     size_bytes: int
 
@@ -111,9 +118,7 @@ class Frames:
 
     def _note(self, frame: Frame) -> None:
         if frame.kind in (HEADERS, CONTINUATION):
-            self._seen = _HeadersState(
-                max(self._seen.highest_stream, frame.stream), not frame.flags & END_HEADERS
-            )
+            self._seen = _HeadersState(max(self._seen.highest_stream, frame.stream), not frame.ends_headers)
             if self._admitted:
                 self._passed = self._seen
 
@@ -125,16 +130,17 @@ class Frames:
         if not self._has_begun and not self._is_opaque:
             self._is_opaque = not self._could_begin(data[position:])
         if self._is_opaque:
-            return Frame(OPAQUE, 0, 0, len(data) - position)
+            return Frame(OPAQUE, False, 0, len(data) - position)
         if not self._has_begun and self._is_client:
             if len(data) - position < len(CLIENT_PREFACE):
                 return None
             self._has_begun = True
-            return Frame(PREFACE, 0, 0, len(CLIENT_PREFACE))
+            return Frame(PREFACE, False, 0, len(CLIENT_PREFACE))
         header = data[position : position + HEADER_BYTES]
         if len(header) < HEADER_BYTES:
             return None
-        frame = parse(header)
+        frame = _outline(header)
+        self._is_opaque = frame.kind == OPAQUE
         # A control frame may overtake held frames, so it is passed on only when it is complete.
         if frame.kind in _WHOLE and len(data) - position < frame.size_bytes:
             return None
@@ -151,11 +157,42 @@ class Frames:
         return data[0] == 0 and (len(data) < 4 or data[3] == SETTINGS)
 
 
-def parse(header: bytes) -> Frame:
-    """Parse a frame's 9-byte header."""
-    payload_bytes = int.from_bytes(header[:3], "big")
-    stream = int.from_bytes(header[5:9], "big") & 0x7FFF_FFFF  # the highest bit is reserved
-    return Frame(kind=header[3], flags=header[4], stream=stream, size_bytes=HEADER_BYTES + payload_bytes)
+def parse_header(header: bytes | bytearray) -> tuple[hyperframe.frame.Frame, int]:
+    """Return the frame that begins with these 9 bytes, and the size of its payload. Raises ValueError."""
+    import hyperframe.exceptions
+    import hyperframe.frame
+
+    try:
+        return hyperframe.frame.Frame.parse_frame_header(memoryview(header))
+    except hyperframe.exceptions.HyperframeError as error:
+        raise ValueError(error) from None
+
+
+def content_of(frame: hyperframe.frame.Frame, payload: bytes | bytearray) -> bytes:
+    """Return the data or the headers in a frame's payload, without padding and priority. Raises ValueError."""
+    import hyperframe.exceptions
+    import hyperframe.frame as frames
+
+    if not isinstance(
+        frame, (frames.DataFrame, frames.HeadersFrame, frames.PushPromiseFrame, frames.ContinuationFrame)
+    ):
+        raise ValueError("the frame has neither data nor headers")
+    try:
+        frame.parse_body(memoryview(payload))
+    except hyperframe.exceptions.HyperframeError as error:
+        raise ValueError(error) from None
+    return frame.data
+
+
+def _outline(header: bytes) -> Frame:
+    """Return what a link must know of a frame. An invalid header passes like a message, for its receiver to refuse."""
+    try:
+        frame, payload_bytes = parse_header(header)
+    except ValueError:
+        return Frame(OPAQUE, False, 0, HEADER_BYTES)
+    return Frame(
+        frame.type or DATA, "END_HEADERS" in frame.flags, frame.stream_id, HEADER_BYTES + payload_bytes
+    )
 
 
 def build(kind: int, payload: bytes = b"", *, flags: int = 0, stream: int = 0) -> bytes:

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
 Headers = list[tuple[bytes, bytes]]
 
-_RST_STREAM = 0x3
 _PUSH_PROMISE = 0x5
 _END_STREAM = 0x1
 _NO_ERROR = 0x0
@@ -178,7 +177,7 @@ class Http2(Parser):
         """Name a unit from the caller if it cancels a call or starts a new one."""
         stream_id = unit.frame.stream_id
         exchange = stream.exchange
-        if unit.frame.type == _RST_STREAM and stream_id in self._calls:
+        if unit.frame.type == framing.RST_STREAM and stream_id in self._calls:
             cancelled_exchange, _ = self._calls.pop(stream_id)
             exchange.protocol = cancelled_exchange.protocol
             exchange.name = "cancel"
@@ -223,7 +222,7 @@ class Http2(Parser):
         exchange, call = self._calls[stream_id]
 
         outcome = None
-        if frame_type == _RST_STREAM:
+        if frame_type == framing.RST_STREAM:
             outcome = "reset"
         elif frame_type == framing.HEADERS:
             outcome = _outcome(exchange, dict(unit.headers or ()), unit.ends_stream)
@@ -249,7 +248,7 @@ class Http2(Parser):
             stream.exchange = Exchange(
                 exchange.protocol, f"end of {exchange.name}", outcome, exchange.routine
             )
-        if unit.ends_stream or frame_type == _RST_STREAM:
+        if unit.ends_stream or frame_type == framing.RST_STREAM:
             del self._calls[stream_id]
 
 
@@ -268,21 +267,16 @@ def _outcome(exchange: Exchange, headers: dict[bytes, bytes], is_last: bool) -> 
 
 def _read_frame(stream: Stream) -> Parsing[tuple[Frame, int]]:
     """Read a frame's header. Return the frame, and the size of its payload."""
-    from hyperframe.exceptions import HyperframeError
-    from hyperframe.frame import Frame
-
     header = yield from stream.read(framing.HEADER_BYTES)
     try:
-        return Frame.parse_frame_header(memoryview(header))
-    except HyperframeError:
+        return framing.parse_header(header)
+    except ValueError:
         raise Unreadable from None
 
 
 def _read_headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> Parsing[Headers]:
     """Read a whole block of headers. The decoder needs every block, since later ones refer to it."""
     from hpack import HPACKError
-    from hyperframe.exceptions import HyperframeError
-    from hyperframe.frame import ContinuationFrame, HeadersFrame, PushPromiseFrame
 
     block = bytearray()
     part = frame
@@ -292,15 +286,14 @@ def _read_headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> 
             total_bytes += framing.HEADER_BYTES + size
             if total_bytes > _MAX_HEADER_BYTES:
                 raise Unreadable
-            if not isinstance(part, HeadersFrame | PushPromiseFrame | ContinuationFrame):
+            if part.type not in (framing.HEADERS, _PUSH_PROMISE, framing.CONTINUATION):
                 raise Unreadable
             payload = yield from stream.read(size, keep=size)
-            part.parse_body(memoryview(payload))
-            block += part.data
+            block += framing.content_of(part, payload)
             if "END_HEADERS" in part.flags:
                 return [(bytes(name), bytes(value)) for name, value in decoder.decode(bytes(block), raw=True)]
             part, size = yield from _read_frame(stream)
-    except (HPACKError, HyperframeError):
+    except (HPACKError, ValueError):
         raise Unreadable from None
 
 
@@ -357,9 +350,9 @@ class _Gateway:
         stream_id = piece.detail.frame.stream_id
         self.failed.add(stream_id)
         to_caller = _build_headers(framing.HEADERS, stream_id, _END_STREAM, b"", headers)
-        cancel = framing.build(_RST_STREAM, _CANCEL.to_bytes(4), stream=stream_id)
+        cancel = framing.build(framing.RST_STREAM, _CANCEL.to_bytes(4), stream=stream_id)
         if is_request_open:  # Without a reset, the caller would wait for room to send the rest.
-            to_caller += framing.build(_RST_STREAM, _NO_ERROR.to_bytes(4), stream=stream_id)
+            to_caller += framing.build(framing.RST_STREAM, _NO_ERROR.to_bytes(4), stream=stream_id)
 
         if piece.side == "request":
             # The receiver is the server. It gets the request's headers, but never the message.
@@ -390,7 +383,7 @@ class _Gateway:
         if promised_id and frame.stream_id in self.failed:  # the caller never learns of the pushed stream
             pushed_stream_id = int.from_bytes(promised_id) % 2**31  # the highest bit is reserved
             self.failed.add(pushed_stream_id)
-            return b"", framing.build(_RST_STREAM, _CANCEL.to_bytes(4), stream=pushed_stream_id)
+            return b"", framing.build(framing.RST_STREAM, _CANCEL.to_bytes(4), stream=pushed_stream_id)
 
         # Of a failed stream, the caller gets no further frame, and the server gets no data.
         if frame.stream_id in self.failed and (piece.side == "reply" or frame.type == framing.DATA):

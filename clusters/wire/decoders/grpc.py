@@ -9,7 +9,16 @@ from typing import TYPE_CHECKING
 
 import hpack
 
-from crosswind.clusters.proxies.http2 import CLIENT_PREFACE, DATA, END_HEADERS, HEADER_BYTES, HEADERS
+from crosswind.clusters.proxies.http2 import (
+    CLIENT_PREFACE,
+    CONTINUATION,
+    DATA,
+    HEADER_BYTES,
+    HEADERS,
+    RST_STREAM,
+    content_of,
+    parse_header,
+)
 from crosswind.clusters.wire.decoders.call import (
     GZIP_OR_DEFLATE,
     MAX_MESSAGE_BYTES,
@@ -19,14 +28,10 @@ from crosswind.clusters.wire.decoders.call import (
 )
 
 if TYPE_CHECKING:
+    from hyperframe.frame import Frame
+
     from crosswind.clusters.wire.decoders.protos import Methods
 
-_RST_STREAM = 0x3
-_CONTINUATION = 0x9
-_END_STREAM = 0x1
-_PADDED = 0x8
-_PRIORITY = 0x20
-_PRIORITY_BYTES = 5
 # A message starts with a flag for compression (1 byte) and its length (4).
 _PREFIX_BYTES = 5
 _MAX_HEADER_BYTES = 2**20
@@ -58,28 +63,20 @@ class Grpc:
         buffer = self._buffers[is_reply]
         buffer += data
 
-        while len(buffer) >= (end := HEADER_BYTES + int.from_bytes(buffer[:3])):
-            kind, flags = buffer[3:5]
-            stream_id = int.from_bytes(buffer[5:HEADER_BYTES]) % 2**31
-            payload = buffer[HEADER_BYTES:end]
-            del buffer[:end]
-            if kind == DATA and stream_id in self._streams:
-                yield from self._read_data(stream_id, is_reply, _unpadded(payload, flags))
-            elif kind in (HEADERS, _CONTINUATION) and not is_reply:
-                self._read_headers(stream_id, kind, flags, payload)
-            elif kind == _RST_STREAM or (kind == HEADERS and flags & _END_STREAM):
+        for frame, content in _take_frames(buffer):
+            if frame.type == DATA and frame.stream_id in self._streams:
+                yield from self._read_data(frame.stream_id, is_reply, content)
+            elif frame.type in (HEADERS, CONTINUATION) and not is_reply:
+                self._read_headers(frame, content)
+            elif frame.type == RST_STREAM or (frame.type == HEADERS and "END_STREAM" in frame.flags):
                 # Whoever has ended a stream reads no more of it, so frames that still come do not matter.
-                self._streams.pop(stream_id, None)
+                self._streams.pop(frame.stream_id, None)
 
-    def _read_headers(self, stream_id: int, kind: int, flags: int, payload: bytearray) -> None:
-        if kind == HEADERS:
-            payload = _unpadded(payload, flags)
-            if flags & _PRIORITY:
-                del payload[:_PRIORITY_BYTES]
-        self._header_block += payload
+    def _read_headers(self, frame: Frame, content: bytes) -> None:
+        self._header_block += content
         if len(self._header_block) > _MAX_HEADER_BYTES:
             raise Unreadable("HTTP/2's headers are too long")
-        if not flags & END_HEADERS:
+        if "END_HEADERS" not in frame.flags:
             return
 
         try:
@@ -90,9 +87,9 @@ class Grpc:
         for name, value in headers:
             # gRPC's own services, such as health checks, are in no user's file.
             if name == b":path" and not value.startswith((b"/grpc.health.", b"/grpc.reflection.")):
-                self._streams[stream_id] = _Stream(value.decode("latin-1"))
+                self._streams[frame.stream_id] = _Stream(value.decode("latin-1"))
 
-    def _read_data(self, stream_id: int, is_reply: bool, data: bytearray) -> Iterator[Call]:
+    def _read_data(self, stream_id: int, is_reply: bool, data: bytes) -> Iterator[Call]:
         stream = self._streams[stream_id]
         buffer = stream.buffers[is_reply]
         buffer += data
@@ -113,12 +110,19 @@ class Grpc:
         check_size(end)
 
 
-def _unpadded(payload: bytearray, flags: int) -> bytearray:
-    if not flags & _PADDED:
-        return payload
-    if not payload or payload[0] >= len(payload):
-        raise Unreadable("a frame of HTTP/2 is shorter than its padding")
-    return payload[1 : len(payload) - payload[0]]
+def _take_frames(buffer: bytearray) -> Iterator[tuple[Frame, bytes]]:
+    """Remove the complete frames from a buffer, and yield each with its data or headers."""
+    try:
+        while len(buffer) >= HEADER_BYTES:
+            frame, size_bytes = parse_header(buffer[:HEADER_BYTES])
+            end = HEADER_BYTES + size_bytes
+            if len(buffer) < end:
+                return
+            payload = buffer[HEADER_BYTES:end]
+            del buffer[:end]
+            yield frame, content_of(frame, payload) if frame.type in (DATA, HEADERS, CONTINUATION) else b""
+    except ValueError:
+        raise Unreadable("a frame of HTTP/2 is malformed") from None
 
 
 def _decompress(message: bytes) -> bytes:

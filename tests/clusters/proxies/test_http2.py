@@ -117,3 +117,8 @@ def test_what_is_not_http2_is_all_messages(client: bool, data: bytes) -> None:
 
     assert follow.split(data, note) == (b"", data)
     assert seen == [OPAQUE]
+
+
+def test_an_invalid_frame_and_what_follows_it_pass_unchanged():
+    data = OPENING + build(PING, b"12345678", stream=1) + MESSAGE
+    assert Frames(client=True).split(data, all_pass) == (data, b"")
