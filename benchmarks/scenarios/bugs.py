@@ -83,6 +83,12 @@ SLOW_SENDERS = {
     "leader": [_LONGER_TIMEOUT, Edit("raft.go", _SENDS, _SENDS + _DELAY.format(""))],
     "follower": [_LONGER_TIMEOUT, Edit("raft.go", _RECEIVES, _RECEIVES + _DELAY.format("defer "))],
 }
+# Correct edits that make the nodes' timers five times as slow. The client keeps its timeout.
+SLOW_TIMERS = [
+    Edit("raft.go", "= 50 * time.Millisecond", "= 250 * time.Millisecond"),
+    Edit("raft.go", "= 300 * time.Millisecond", "= 1500 * time.Millisecond"),
+    Edit("minikv.py", "failover_s = 1", "failover_s = 5"),
+]
 
 BUGS = (
     Bug(

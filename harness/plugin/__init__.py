@@ -7,6 +7,7 @@ harness/plugin/session.py imports the packages that a run needs.
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Generator
 
@@ -16,7 +17,7 @@ from crosswind._bugs import EXIT_INTERNAL, InternalError
 from crosswind.harness.defaults import FLAGS, MARK, SESSION, variable
 from crosswind.harness.plugin import moving, sharing
 from crosswind.harness.plugin.last_failed import failed_before
-from crosswind.harness.plugin.options import OPTIONS, add_options, given
+from crosswind.harness.plugin.options import OPTIONS, add_options, given, names_system, selection
 
 # The names of the options that the command line spelled as --NAME, and that were rewritten to --crosswind-NAME.
 _REWRITTEN = pytest.StashKey[list[str]]()
@@ -120,10 +121,24 @@ def _last_value(config: pytest.Config, name: str) -> str:
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
-    """Disable `-n auto` from the project's addopts, so runs execute serially. Respect -n on the command line."""
+    """Choose the workers for the default tests of a class with `raft`.
+
+    Other runs execute serially in spite of `-n auto` in the project's addopts, but respect -n on the command line.
+    """
+    if not _wants_runs(config):
+        return None
+    # `pytest_configure` meets the same error again, and reports it.
+    with contextlib.suppress(Exception):
+        if names_system(config) and (tests := selection(config, 0).of_raft.tests):
+            from crosswind.clusters.machine.usage import read_machine
+            from crosswind.harness.plugin.workers import worker_count
+
+            if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ:
+                return None
+            return worker_count(tests, read_machine(), config.option.keyword)
     arguments = map(str, config.invocation_params.args)
     given_by_hand = any(argument.startswith(("-n", "--numprocesses")) for argument in arguments)
-    return 0 if _wants_runs(config) and not given_by_hand else None
+    return None if given_by_hand else 0
 
 
 def _wants_runs(config: pytest.Config) -> bool:

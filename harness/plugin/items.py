@@ -98,9 +98,13 @@ class RunItem(Item):
         super().__init__(live=live, **others)
         self._plan = plan
 
+    def run(self, runs: Path) -> Result:
+        __tracebackhide__ = True
+        return run_plan(self._plan, runs, self._publisher.show)
+
     def execute(self, root: Path) -> tuple[dict[str, Any], str | None]:
         __tracebackhide__ = True
-        result = run_plan(self._plan, root / RUNS, self._publisher.show)
+        result = self.run(root / RUNS)
         with internal_errors_named():
             failure_report = None if result.validity.value == "yes" else failure(result.directory)
             return _row(result, root), failure_report

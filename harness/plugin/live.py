@@ -20,6 +20,7 @@ from crosswind.reports.measure import OUTCOMES
 TERMINAL_INTERVAL_S = 1.0
 PLAIN_INTERVAL_S = 30.0
 BETWEEN = "  |  "
+_MAX_ABREAST = 4
 DOT = " · "
 
 
@@ -111,7 +112,10 @@ class Board:
 
 
 def abreast(lines: list[str], width: int) -> str:
-    """Put several runs on one line; each gets the same share of the width."""
+    """Put several runs on one line; each gets the same share of the width. Of many, most are only counted."""
+    if len(lines) > _MAX_ABREAST:
+        rest = f"{BETWEEN}{len(lines) - 1} more runs"
+        return _shortened(lines[0], width - len(rest)) + rest
     share = (width - len(BETWEEN) * (len(lines) - 1)) // len(lines)
     return BETWEEN.join(_shortened(line, share) for line in lines)
 

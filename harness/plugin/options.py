@@ -338,7 +338,8 @@ def _all_combinations(values: dict[str, list[Any]]) -> Selection:
     runs = []
     all_workloads: list[str] = []
     systems = values["system"] or [ORCHESTRATOR]
-    wants_matrix = ORCHESTRATOR in systems and not values["workload"] and not values["nemesis"]
+    wants_defaults = not values["workload"] and not values["nemesis"]
+    wants_matrix = wants_defaults and ORCHESTRATOR in systems
     if wants_matrix:
         systems = [system for system in systems if system != ORCHESTRATOR]
     for system in systems:
@@ -361,11 +362,36 @@ def _all_combinations(values: dict[str, list[Any]]) -> Selection:
             from crosswind.harness.plugin.matrix import add_matrix  # It imports gRPC.
 
             add_matrix(chosen, applicable(fields, DEFAULT_WORKLOADS, all_workloads) | {"checks": checks})
+        if wants_defaults:
+            for system in systems:
+                workloads = [workload for name, workload, _ in runs if name == system]
+                _add_default_tests(
+                    chosen, system, applicable(fields, workloads, all_workloads) | {"checks": checks}
+                )
+            continue
         for system, workload, nemeses in runs:
             run_fields = applicable(fields, names_in(workload), all_workloads)
             chosen.plans.append(Plan(workload, nemeses, system=system, checks=checks, **run_fields))
     chosen.plans = list(dict.fromkeys(chosen.plans))
     return chosen
+
+
+def _add_default_tests(chosen: Selection, system: str, fields: dict[str, Any]) -> None:
+    from crosswind.harness.planning.default_tests import default_tests
+    from crosswind.harness.planning.plan import subject
+
+    defaults = default_tests(system, **fields)
+    chosen.plans += [test.plan for test in defaults.tests]
+    if subject(system).declares_raft:
+        chosen.of_raft.tests += defaults.tests
+        chosen.of_raft.left_out += defaults.left_out
+    else:
+        chosen.left_out += [f"{test.name}: {test.reason}" for test in defaults.left_out]
+
+
+def names_system(config: pytest.Config) -> bool:
+    """Return whether a flag, a variable or the ini file says which system to test. Raises PlanError."""
+    return any(_values(config, option) for option in OPTIONS if option.name == "system")
 
 
 def _values(config: pytest.Config, option: Option) -> list[Any]:

@@ -19,12 +19,16 @@ from crosswind.harness.defaults import MARK, draw_seed
 from crosswind.harness.errors import PlanError
 from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.log import VERBOSITY_VARIABLE, shown_on
+from crosswind.harness.planning.default_tests import DefaultTest, DefaultTests, LeftOut
 from crosswind.harness.planning.plan import Plan
+from crosswind.harness.plugin.default_item import OUTCOME, DefaultItem, LeftOutItem
 from crosswind.harness.plugin.items import INTERNAL, REASON, ROW, Item, RunItem
-from crosswind.harness.plugin.last_failed import failed_before, remember_failed
+from crosswind.harness.plugin.last_failed import failed_before, labels_of_failed, remember_failed
 from crosswind.harness.plugin.live import Board
-from crosswind.harness.plugin.options import given, selection
+from crosswind.harness.plugin.options import given, names_system, selection
 from crosswind.harness.plugin.selection import Selection
+from crosswind.harness.plugin.topics import Topics
+from crosswind.harness.plugin.unnamed_class import note_on_unnamed_class
 from crosswind.reports.secrets import hide
 from crosswind.reports.terminal.passes import legend, what_held, what_occurred
 from crosswind.reports.terminal.text import run_table
@@ -53,7 +57,9 @@ class RunSession:
         self._config = config
         # `workerinput` exists only in a worker of pytest-xdist. It holds what all workers must share, such as the seed.
         self._worker_input: dict[str, Any] | None = getattr(config, "workerinput", None)
-        self._seed: int = self._worker_input["crosswind_seed"] if self._worker_input else draw_seed()
+        self._seed: int = (
+            self._worker_input["crosswind_seed"] if self._worker_input else _default_seed(config)
+        )
         # If neither a flag nor the marker has asked for runs, `--lf` has.
         self._repeats_failed_runs = not given(config) and config.option.markexpr != MARK
         self._selection = self._selected()
@@ -61,6 +67,9 @@ class RunSession:
         self._runs = _named(self.plans)
         self._sweeps = _named(self._selection.sweeps)
         self._drills = _named(self._selection.drills)
+        self._raft_tests = _named_raft_tests(self._selection.of_raft, self._runs)
+        self._is_long = self._selection.is_matrix or bool(self._raft_tests)
+        self._announced: set[str] = set()
         if self._worker_input is None:
             self._selection.left_out += _check_settings(self._selection)
             _check_clusters(self.plans)
@@ -78,6 +87,9 @@ class RunSession:
         config.addinivalue_line("markers", f"{MARK}: a run of a workload against a cluster under faults")
         self._select()
         self._log_to_terminal()
+        if self._raft_tests and self._worker_input is None:
+            by_node_id = {f"{NODE}::{name}": test for name, test in self._raft_tests.items()}
+            config.pluginmanager.register(Topics(config, by_node_id, self._progress_folder))
 
     def _log_to_terminal(self) -> None:
         """Send the report after SIGQUIT, and the log of `crosswind run -v`, to the real stderr, uncaptured."""
@@ -95,9 +107,11 @@ class RunSession:
             return selection(self._config, self._seed)
         try:
             plans = [Plan.from_json(plan) for plan in failed_before(self._config)]
+            labels = labels_of_failed(self._config)
+            tests = [DefaultTest(**labels[plan.id], plan=plan) for plan in plans if plan.id in labels]
         except (ValueError, TypeError):  # written by another version
-            plans = []
-        return Selection([plan.seed for plan in plans], plans=plans)
+            return Selection([])
+        return Selection([plan.seed for plan in plans], plans=plans, of_raft=DefaultTests(tests))
 
     def _select(self) -> None:
         """Leave the project's own tests out, unless their files were named or `--lf` repeats some of them."""
@@ -116,8 +130,12 @@ class RunSession:
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_make_scheduler(self, config: pytest.Config, log: Any) -> Any:
         """Deal the tests out one by one. By default, one worker would get both sweeps, and begin the second late."""
-        if not self._selection.is_matrix or config.getoption("dist") not in ("load", "worksteal"):
+        if not self._is_long or config.getoption("dist") not in ("load", "worksteal"):
             return None
+        if self._raft_tests:
+            from crosswind.harness.plugin.workers import InOrder
+
+            return InOrder(config, log)
         from xdist.scheduler import LoadGroupScheduling
 
         return LoadGroupScheduling(config, log)
@@ -131,7 +149,12 @@ class RunSession:
     def pytest_report_header(self) -> list[str]:
         seeds = dict.fromkeys(map(str, self._selection.seeds))
         supports = dict.fromkeys(plan.subject.supports(plan) for plan in self.plans)
-        return [f"crosswind: seed {', '.join(seeds)}; {'; '.join(supports)}"]
+        return [f"crosswind: seed {', '.join(seeds)}; {'; '.join(supports)}", *self._note_on_system()]
+
+    def _note_on_system(self) -> list[str]:
+        if self._repeats_failed_runs or names_system(self._config):
+            return []
+        return note_on_unnamed_class(self._config.invocation_params.dir)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_modifyitems(self, session: pytest.Session, items: list[pytest.Item]) -> None:
@@ -142,6 +165,7 @@ class RunSession:
             item.add_marker(MARK)
             items.append(item)
 
+        count_before = len(items)
         for name, sweep in self._sweeps.items():
             from crosswind.harness.plugin.sweep_item import SweepItem  # It imports gRPC.
 
@@ -151,11 +175,14 @@ class RunSession:
 
             add(DrillsItem, name, drills=drills)
         for name, plan in self._runs.items():
-            add(RunItem, name, plan=plan)
+            if name not in self._raft_tests:
+                add(RunItem, name, plan=plan)
+        for name, test in self._raft_tests.items():
+            add(DefaultItem if isinstance(test, DefaultTest) else LeftOutItem, name, test=test)
         reporter = self._config.pluginmanager.get_plugin("terminalreporter")
         if reporter is not None:
             # This is for its line "collected 9 items".
-            reporter._numcollected += len(self._sweeps) + len(self._drills) + len(self._runs)
+            reporter._numcollected += len(items) - count_before
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
@@ -172,13 +199,19 @@ class RunSession:
         self._has_violation |= properties.get(ROW, {}).get("verdict") == "no"
         name = report.nodeid.removeprefix(f"{NODE}::")
         is_run = name != report.nodeid
-        if report.when == "call" and is_run:
+        has_run = not report.skipped or OUTCOME in properties
+        if report.when == "call" and is_run and has_run:
             self._failed_plans.pop(name, None)
             if report.failed:
                 self._failed_plans[name] = self._plans_to_repeat(name, properties.get(ROW, {}))
-            if report.failed and self._selection.is_matrix and self._terminal is not None:
-                # pytest shows failures only at its end, which is a minute away.
-                self._terminal.announce(f"{report.nodeid}: {properties.get(REASON, 'failed')}")
+                self._announce(name, properties.get(REASON, "failed"))
+
+    def _announce(self, name: str, reason: str) -> None:
+        """Show a failure at once, if pytest's end is a minute away. Of a class's many tests, show each reason once."""
+        is_repetition = name in self._raft_tests and reason in self._announced
+        if self._is_long and self._terminal is not None and not is_repetition:
+            self._announced.add(reason)
+            self._terminal.announce(f"{NODE}::{name}: {reason}")
 
     def _plans_to_repeat(self, name: str, row: dict[str, Any]) -> list[Plan]:
         """Return the runs with which `--lf` repeats a failed test. Of a sweep, that is its failed seed, or all."""
@@ -195,9 +228,13 @@ class RunSession:
         if self._terminal is not None:
             self._terminal.close()
         if self._worker_input is None:
-            remember_failed(
-                self._config, [plan.to_json() for plans in self._failed_plans.values() for plan in plans]
-            )
+            failed_plans = [plan for plans in self._failed_plans.values() for plan in plans]
+            labels = {
+                test.plan.id: {"name": test.name, "sentence": test.sentence, "topic": test.topic}
+                for test in self._selection.of_raft.tests
+                if test.plan in failed_plans
+            }
+            remember_failed(self._config, [plan.to_json() for plan in failed_plans], labels)
 
     def pytest_terminal_summary(self, terminalreporter: Any) -> None:
         rows = _rows_of(terminalreporter)
@@ -226,21 +263,41 @@ class RunSession:
             terminalreporter.write_line(line)
 
         width = terminalreporter._tw.fullwidth
-        for line in (run_table(rows, width), *legend(rows, width), *what_held(rows, width)):
-            terminalreporter.write_line(line)
-        for line in what_occurred(rows, width):
+        # The default tests of a class with `raft` have a table of their own (topics.py).
+        if other_rows := [row for row in rows if row["run"] not in self._raft_tests]:
+            for line in (run_table(other_rows, width), *legend(other_rows, width)):
+                terminalreporter.write_line(line)
+        for line in (*what_held(rows, width), *what_occurred(rows, width)):
             terminalreporter.write_line(line)
         for reason in dict.fromkeys(self._selection.left_out):
             terminalreporter.write_line(f"Left out {visible(reason)}")
         warnings = [
             f"warning: {row['run']}: {visible(warning)}" for row in rows for warning in row["warnings"]
         ]
-        if self._selection.is_matrix and len(warnings) > MATRIX_WARNINGS + 1:
+        if self._is_long and len(warnings) > MATRIX_WARNINGS + 1:
             warnings[MATRIX_WARNINGS:] = [
                 f"and {len(warnings) - MATRIX_WARNINGS} more warnings in the reports"
             ]
         for line in warnings:
             terminalreporter.write_line(line)
+        for line in self._note_on_system():
+            terminalreporter.write_line(line, yellow=True, bold=True)
+
+
+def _default_seed(config: pytest.Config) -> int:
+    """Draw the session's seed. With `--lf`, keep that of the failed default tests, since it is part of their names."""
+    if config.getoption("lf", False) and labels_of_failed(config):
+        for plan in failed_before(config):
+            if isinstance(seed := plan.get("seed"), int):
+                return seed
+    return draw_seed()
+
+
+def _named_raft_tests(defaults: DefaultTests, runs: dict[str, Plan]) -> dict[str, DefaultTest | LeftOut]:
+    """Return the tests under their names in pytest. One that can run has the name of its run."""
+    by_plan = {test.plan: test for test in defaults.tests}
+    runnable = {name: by_plan[plan] for name, plan in runs.items() if plan in by_plan}
+    return {**runnable, **{test.name: test for test in defaults.left_out}}
 
 
 def _named(tests: Sequence[Test]) -> dict[str, Test]:

@@ -59,6 +59,7 @@ class RaftCluster:
     leader, followers: the nodes' roles at the beginning. The seed decides the order of the followers
     term, last_index:  the leader's term and the end of the logs at the beginning
     attempt:           0, or how often the scenario has already missed a step by chance
+    missed:            the steps that earlier attempts have missed
     reached:           the steps that messages have proven so far
     """
 
@@ -78,6 +79,7 @@ class RaftCluster:
         self.term = 0
         self.last_index = 0
         self.attempt = attempt
+        self.missed: list[str] = []
         self.reached: list[Reached] = []
         self._links = links
         self._clients = clients

@@ -107,6 +107,7 @@ class Scenarios(BaseNemesis):
         last_attempt_s = loop.time() + RETRIES_WITHIN_TIMEOUTS * timeout_s
 
         attempt = 0
+        missed: list[str] = []
         restarts: list[Facts] = []
         while True:
             outages = Outages(cluster, step.number)
@@ -118,12 +119,14 @@ class Scenarios(BaseNemesis):
                 timeout_s=timeout_s,
                 attempt=attempt,
             )
+            raft.missed += missed
             miss = await _play(scenario, raft, step.options["pick"])
             restarts += outages.restarts
             may_retry = miss is not None and miss.is_chance and loop.time() < last_attempt_s
             if not (may_retry and await serving(active_faults.succeeded, timeout_s)):
                 break
             attempt += 1
+            missed.append(str(miss))
         evidence = _evidence(raft, miss, restarts)
         active_faults.injected[step.number] = evidence
         return evidence
@@ -172,6 +175,7 @@ async def _play(scenario: Scenario, raft: RaftCluster, pick: float) -> NotReache
 def _evidence(raft: RaftCluster, miss: NotReached | None, restarts: list[Facts]) -> Evidence:
     facts: Facts = {
         "attempts": raft.attempt + 1,
+        "missed": raft.missed,
         "steps": list(map(_step_facts, raft.reached)),
         "restarts": restarts,
     }

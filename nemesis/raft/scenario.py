@@ -62,6 +62,8 @@ class Scenario:
 
     def located(self, miss: NotReached) -> NotReached:
         """Add the line to a step that a user's scenario has missed, since several steps may have the same name."""
+        if isinstance(miss, RuledOut):
+            return miss
         for frame, line in traceback.walk_tb(miss.__traceback__):
             if marked(self.steer) and frame.f_code is self.steer.__code__:
                 file = Path(frame.f_code.co_filename).name

@@ -1,4 +1,4 @@
-"""The page that lists all runs of a folder, newest first."""
+"""The page that lists all runs of a folder, newest first, below the latest default tests of a user's Raft."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from crosswind.reports import words
 from crosswind.reports.page.template import page_of
 from crosswind.reports.passing import describe_situations
 from crosswind.reports.stored.record import INDEX, SITUATIONS
+from crosswind.reports.topics import VALIDITIES, by_rule, by_topic, read_outcomes
 
 # results.json begins with the verdict, so the rest of it need not be read.
 _VERDICT = re.compile(rb'"valid": "([a-z]+)"')
@@ -40,7 +41,14 @@ class IndexEntry:
 
 def write_index(runs: Path) -> Path:
     """Write the index of a folder of runs and return its path. It reads three small files of each run."""
-    page = page_of("index.html", entries=list_runs(runs))
+    tests = read_outcomes(runs)
+    page = page_of(
+        "index.html",
+        entries=list_runs(runs),
+        topics=by_topic(tests),
+        rules=by_rule(tests),
+        validities=VALIDITIES,
+    )
     path = runs / INDEX
     temporary_path = runs / f".{INDEX}.{os.getpid()}.part"
     temporary_path.write_text(page, encoding="utf-8", errors="backslashreplace")

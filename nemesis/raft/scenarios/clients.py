@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from crosswind.nemesis.raft.cluster import RaftCluster
-from crosswind.nemesis.raft.scenario import NotReached
+from crosswind.nemesis.raft.cluster import CANDIDACY, RaftCluster
+from crosswind.nemesis.raft.scenario import NotReached, RuledOut
 from crosswind.nemesis.raft.scenarios.steps import (
     REQUEST_ARRIVES,
     deliver_to_leader,
@@ -13,6 +13,10 @@ from crosswind.nemesis.raft.scenarios.steps import (
     require_leader,
     strand_entries,
 )
+
+# The first index may go to the successor's empty entry, which many systems never pass to their state machine.
+_WAITING_WRITES = 2
+_STILL_WAITS = "the old leader's client still waits after the election"
 
 
 async def deposed_read(raft: RaftCluster) -> None:
@@ -52,9 +56,14 @@ async def replaced_entry(raft: RaftCluster) -> None:
 
     If it answers whenever that index is applied, it acknowledges a write that is lost.
     """
-    # The first index may go to the successor's empty entry, which many systems never pass to their state machine.
-    writes = await strand_entries(raft, 2)
-    elected = await replace_leader(raft)
+    if _STILL_WAITS not in raft.missed:
+        writes = await strand_entries(raft, _WAITING_WRITES)
+        elected = await replace_leader(raft)
+    else:
+        # A client's timeout may be shorter than an election.
+        raft.isolate(raft.leader)
+        elected = await replace_leader(raft)
+        writes = await _write_at_deposed_leader(raft)
     is_connected = raft.from_now()
     raft.connect(elected.leader, raft.leader)
     await raft.expect(
@@ -85,7 +94,19 @@ async def replaced_entry(raft: RaftCluster) -> None:
     # The read can show a lost write only after its acknowledgement.
     await raft.finish(*writes)
     await raft.finish(raft.read(elected.leader))
-    raft.require("the old leader's client still waits after the election", is_waiting, is_chance=False)
+    raft.require(_STILL_WAITS, is_waiting)
+
+
+async def _write_at_deposed_leader(raft: RaftCluster) -> list[asyncio.Task[bool]]:
+    """Let an isolated leader append entries after its successor's election. Return the writes, which now wait."""
+    writes = [raft.write(raft.leader) for _ in range(_WAITING_WRITES)]
+    step = "the old leader has an entry that no follower gets"
+    request = await raft.expect(
+        step, sender=raft.leader, where=lambda sent: sent.kind in CANDIDACY or raft.has_new_entry(sent)
+    )
+    if request.kind in CANDIDACY:
+        raise RuledOut("a leader without a majority steps down, and no client waits there for its successor")
+    return writes
 
 
 async def new_leader_read(raft: RaftCluster) -> None:

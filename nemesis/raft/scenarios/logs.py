@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, STEP_MOMENTS, RaftCluster
-from crosswind.nemesis.raft.scenario import NotReached
+from crosswind.nemesis.raft.scenario import NotReached, RuledOut
 from crosswind.nemesis.raft.scenarios.steps import (
     REQUEST_ARRIVES,
     STRANDED_ENTRIES,
@@ -161,6 +161,8 @@ async def late_snapshot(raft: RaftCluster) -> None:
         await raft.commit(raft.leader)
         if raft.sent("snapshot"):
             break
+    # Some systems take their snapshots on a timer.
+    await raft.watch_for("snapshot")
 
     # A follower that wakes up may stand at once. So any node may lead from here on.
     await raft.resume(follower)
@@ -172,7 +174,9 @@ async def late_snapshot(raft: RaftCluster) -> None:
 
     step = "the leader sends a snapshot"
     old = await raft.expect(step, where=lambda sent: sent.kind == "snapshot" or has_caught_up(sent))
-    raft.require(step, old.kind == "snapshot", is_chance=False)
+    if not raft.sent("snapshot"):
+        raise RuledOut(f"a follower that lacks {ENTRIES_FOR_SNAPSHOT} writes gets them without a snapshot")
+    raft.require(step, old.kind == "snapshot")
     raft.overtake(old)
     raft.release("snapshot", where=lambda snapshot: snapshot.message.connection != old.message.connection)
     await raft.expect("the follower catches up without that snapshot", where=has_caught_up)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import Elected, RaftCluster
+from crosswind.nemesis.raft.scenario import RuledOut
 from crosswind.nemesis.raft.scenarios.steps import (
     REQUEST_ARRIVES,
     deliver_to_leader,
@@ -106,7 +107,9 @@ async def _deliver_old_entry(raft: RaftCluster, index: int, elected: Elected) ->
         to=elected.voter,
         where=lambda append: _carries(append, index, elected.term),
     )
-    # This is how most systems rule the case out: a new leader adds an empty entry, and sends both at once.
+    # No client has written in this term before the first old entry travels, so the leader has added that entry itself.
+    if index == raft.last_index + 1 and has_own_entry(append):
+        raise RuledOut("a new leader sends older entries together with one of its own term")
     step = "the old entry travels without one of the new term"
     raft.require(step, not has_own_entry(append), is_chance=False)
     companions = raft.sent("append", where=lambda other: other.parcel is append.parcel)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, Elected, RaftCluster
-from crosswind.nemesis.raft.scenario import NotReached
+from crosswind.nemesis.raft.scenario import NotReached, RuledOut
 from crosswind.nemesis.raft.scenarios.steps import has_own_entry, is_granted
 from crosswind.nemesis.raft.traffic import Sent
 
@@ -37,9 +37,10 @@ async def winner_restarts(raft: RaftCluster) -> None:
         "the winner shows its log", *CANDIDACY, sender=first.leader, where=raft.from_now()
     )
     appends = raft.sent("append", where=lambda append: append.term == first.term)
-    begins_with_entry = has_own_entry(appends[0])
-    step = "the winner has no entry of its own term"
-    raft.require(step, candidacy.body.last_log_term < first.term, is_chance=not begins_with_entry)
+    has_kept_entry = candidacy.body.last_log_term >= first.term
+    if has_kept_entry and has_own_entry(appends[0]):
+        raise RuledOut("a winner saves an entry of its own term, so it refuses a rival's log anyway")
+    raft.require("the winner has no entry of its own term", not has_kept_entry)
 
 
 async def voter_loses_power(raft: RaftCluster) -> None:
@@ -145,7 +146,9 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent:
     raft.require(step, request.term <= term)
     if request.kind == "pre-vote":
         pre_vote = await raft.answer(step, request)
-        raft.require("the second candidate wins a pre-vote", is_granted(pre_vote), is_chance=False)
+        if not is_granted(pre_vote):
+            raft.require(step, pre_vote.body.term <= term)
+            raise RuledOut("the restarted node refuses the pre-vote, so no second candidate stands")
         request = await raft.expect(step, "vote", sender=rival, to=voter)
     reply = await raft.answer(step, request)
     raft.require(step, request.term == term and reply.body.term <= term)

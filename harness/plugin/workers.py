@@ -1,0 +1,70 @@
+"""Spreads the default tests of a class with `raft` over the workers of pytest-xdist."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Sequence
+
+from xdist.scheduler import LoadScheduling
+from xdist.workermanage import WorkerController
+
+from crosswind.clusters.machine.usage import Reading
+from crosswind.harness.adapters.system import UserSystem
+from crosswind.harness.planning.default_tests import DefaultTest
+
+# A test mostly waits for the nodes' timers, so several share a core, and more if those timers are slow. With too many,
+# heartbeats come late, and scenarios miss their steps (benchmarks/scenarios).
+_WORKERS_PER_CORE = 2.4
+# A worker with its supervisor and three small nodes needs about this much memory.
+_WORKER_BYTES = 280_000_000
+_MAX_BYTES = 4_000_000_000
+# Containers take much CPU to start, and a Compose file may have many besides the nodes.
+_COMPOSE_WORKERS_PER_CORE = 1.0
+_COMPOSE_WORKER_BYTES = 700_000_000
+
+
+def worker_count(tests: Sequence[DefaultTest], machine: Reading, keyword: str = "") -> int:
+    """Return the number for `-n auto`; 0 means no workers. keyword: the value of -k"""
+    if re.fullmatch(r"[\w-]+", keyword):
+        # Only pytest can evaluate an expression, but one word is the usual case, and an idle worker costs its start.
+        tests = [
+            test for test in tests if keyword.lower() in f"{test.name} {test.topic} {test.plan.id}".lower()
+        ]
+    count = min([len(tests), *(_clusters_that_fit(test, machine) for test in tests)])
+    return count if count > 1 else 0
+
+
+def _clusters_that_fit(test: DefaultTest, machine: Reading) -> int:
+    system = test.plan.subject
+    assert isinstance(system, UserSystem)
+    usable_bytes = min(_MAX_BYTES, machine.free_bytes / 2)
+    if system.description.way == "compose":
+        return int(min(_COMPOSE_WORKERS_PER_CORE * machine.cores, usable_bytes / _COMPOSE_WORKER_BYTES))
+    if test.plan.ssh or not system.description.is_local:
+        return 1  # All tests would share the same machines.
+    by_cores = round(_WORKERS_PER_CORE * machine.cores * math.sqrt(system.pace))
+    return min(by_cores, int(usable_bytes / _WORKER_BYTES))
+
+
+class InOrder(LoadScheduling):  # type: ignore[misc]
+    """Deals the tests out one by one, so that they begin in their order, and few wait behind a long one."""
+
+    def schedule(self) -> None:
+        if self.collection is None:  # type: ignore[has-type]
+            if not self._check_nodes_have_same_collection():
+                return
+            self.collection = next(iter(self.node2collection.values()))
+            self.pending[:] = range(len(self.collection))
+            for node in self.nodes:
+                self._send_tests(node, 1)
+        for node in self.nodes:
+            self.check_schedule(node)
+
+    def check_schedule(self, node: WorkerController, duration: float = 0) -> None:
+        if node.shutting_down:
+            return
+        # A worker begins a test only once it knows the next one, or that there is none.
+        self._send_tests(node, max(0, 2 - len(self.node2pending[node])))
+        if not self.pending:
+            node.shutdown()
