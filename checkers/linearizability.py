@@ -333,7 +333,7 @@ def _anomaly(
     counterexample do not affect the time, because they may only show that nothing later explains the violation.
     """
     operations = [result.operations[position] for position in counterexample.positions]
-    failed_write = _failed_write_seen(result.key, operations, failed)
+    failed_write = _failed_write_seen(result, operations, failed)
     message = counterexample.message
     if failed_write is not None:
         message += _describe_failed_write(failed_write)
@@ -360,16 +360,26 @@ def _why_vacuous(model: Model, answered: set[str]) -> list[str]:
 
 
 def _failed_write_seen(
-    key: Hashable, core: Iterable[Operation], failed: Mapping[tuple[Hashable, Hashable], Call]
+    result: _ObjectResult, core: Iterable[Operation], failed: Mapping[tuple[Hashable, Hashable], Call]
 ) -> Call | None:
-    """Return a write that is recorded as failed although an operation in `core` saw its value, or None."""
+    """Return a write that is recorded as failed although an operation in `core` saw its value, or None.
+
+    That is evidence only if the value has no other source. For example, any failed delete would fit a read of nil.
+    """
+    key = result.key
+    explained_values = [None, result.model.initial]
+    explained_values += (
+        operation.argument[1] if operation.f == "cas" else operation.argument
+        for operation in result.operations
+        if operation.f not in (*result.model.reads, "miss")
+    )
     for operation in core:
         # A cas has seen its expected value, and any other operation its result, which may be a collection.
         observations = operation.argument[:1] if operation.f == "cas" else (operation.result,)
         for observation in observations:
             values = observation if isinstance(observation, (tuple, frozenset)) else (observation,)
             for value in values:
-                if (key, value) in failed:
+                if (key, value) in failed and value not in explained_values:
                     return failed[key, value]
     return None
 

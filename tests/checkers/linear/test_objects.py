@@ -211,6 +211,18 @@ def test_a_write_that_was_recorded_as_failed_is_named_with_its_error() -> None:
         ) is named
 
 
+def test_a_failed_write_is_not_blamed_for_a_value_that_has_another_source() -> None:
+    for f, value in (("delete", None), ("write", 1)):
+        calls = [
+            did(1, "write", ["k", 1], 0, 10),
+            did(2, "write", ["k", 2], 20, 30),
+            did(3, f, ["k", value], 40, 50, type="fail", error="not leader"),
+            did(4, "read", ["k", None], 60, 70, result=["k", value]),
+        ]
+        (anomaly,) = judged(CAS, *calls, keyed=True).anomalies
+        assert "recorded as failed" not in anomaly.message
+
+
 def test_a_value_that_may_have_been_there_at_first_is_pointed_out() -> None:
     early = did(1, "read", None, 0, 10, result=0)
     assert "--initial 0" in str(judged(REGISTER, early, did(1, "write", 3, 20, 30)))
