@@ -12,6 +12,7 @@ it is seen, and may never arrive. Only a reply has a lower bound: it was decided
     limits.py      what a run leaves undecided, and what the user can do about it
     elections.py   the rules about terms, votes and leaders
     promises.py    the rules that hold a node to the entries that it has acknowledged
+    repairs.py     the warning about entries that a later leader had to send again
     logs.py        the rules that compare the leaders' logs
     commits.py     the rules about what a leader may commit
     writes.py      `committed-log`, which compares the log with the clients' history

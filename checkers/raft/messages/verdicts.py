@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
+from itertools import islice
 from typing import Any, NamedTuple
 
 from crosswind.checkers.formats.bulk import collector_paused
@@ -11,6 +12,7 @@ from crosswind.checkers.history import History
 from crosswind.checkers.raft.messages import commits, elections, limits, logs, promises
 from crosswind.checkers.raft.messages.conditions import Conditions
 from crosswind.checkers.raft.messages.recording import Recording, is_accepted
+from crosswind.checkers.raft.messages.repairs import suspicious_repairs
 from crosswind.checkers.raft.messages.writes import LogOfWrites
 from crosswind.checkers.verdict import ANOMALIES_NAMED, Anomaly, Validity, Verdict, conclude, worst
 from crosswind.checkers.words import count, listed, name_call
@@ -116,6 +118,8 @@ def by_messages(name: str, history: History) -> Verdict:
         evidence[MAPPING] = list(recording.setup.mapping)
         if not recording.setup.tells_operations:
             warnings.append(f"{COMMITTED_LOG} was not checked; it needs crosswind.Raft(operation=…)")
+    if promises.acknowledged_entries_stay in checker.rules and not anomalies:
+        warnings += islice(suspicious_repairs(recording, conditions), 1)
     verdict = conclude(
         name,
         summary,

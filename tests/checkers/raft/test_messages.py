@@ -225,3 +225,27 @@ def test_a_follower_cannot_report_an_entry_that_a_proxy_has_held(is_held, validi
         for line in lines
     ]
     assert by_messages("leader-completeness", History([], raft=Recording(lambda: lines))).valid == validity
+
+
+@pytest.mark.parametrize(
+    ("fault", "next_request", "warns"),
+    [
+        ("kill", "prev=0@0 [1@1 2@2]", True),
+        ("kill", "prev=1@1 [2@2]", False),
+        ("wipe", "prev=0@0 [1@1 2@2]", False),
+        ("pause", "prev=0@0 [1@1 2@2]", False),
+    ],
+)
+def test_entries_that_a_later_leader_sends_again_give_only_a_warning(fault, next_request, warns):
+    story = Story(f"""
+        b      fault {fault}
+        a → b  RequestVote term=2 last=1@1
+        b → a  vote granted, term=2
+        a → b  AppendEntries term=2 prev=1@1 [2@2] commit=1
+        b → a  append refused, term=2
+        a → b  AppendEntries term=2 {next_request} commit=1
+        b → a  append accepted, term=2
+    """)
+    verdict = story.verdicts()["monotone"]
+    assert verdict.valid == "yes"
+    assert any("b had acknowledged entry 1" in warning for warning in verdict.warnings) == warns
