@@ -22,13 +22,13 @@ class Stuck(minikv.MiniKv):
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
-    """The tutorial's store, in which the node n2 takes its lock twice."""
+    """The tutorial's store, in which the node node-2 takes its lock twice."""
     if not shutil.which("go"):
         pytest.skip("needs Go")
     folder = tmp_path_factory.mktemp("stuck") / "raft"
     shutil.copytree(EXAMPLE, folder, ignore=shutil.ignore_patterns("reports"))
     source = folder / "raft.go"
-    bug = 'r.commitIndex++\nif r.name == "n2" && r.commitIndex == 60 {\nr.Lock() // again\n}'
+    bug = 'r.commitIndex++\nif r.name == "node-2" && r.commitIndex == 60 {\nr.Lock() // again\n}'
     source.write_text(source.read_text().replace("r.commitIndex++", bug))
     subprocess.run(["go", "build"], cwd=folder, check=True)
     (folder / "stuck.py").write_text(SYSTEM)
@@ -41,12 +41,11 @@ def test_a_run_shows_the_holder_of_the_lock(store, network):
     flags = ["--system=stuck.py:Stuck", "--nemesis=none", "--time-limit=6", f"--network={network}"]
     command = [sys.executable, "-m", "crosswind", "run", "--workload=register", *flags]
     output = subprocess.run(command, cwd=store, capture_output=True, text=True, check=False).stdout
-    print(output)
 
     assert "1 × in sync.(*Mutex).Lock, at `r.Lock() // again`" in output
     run = load(store / "reports/runs/latest")
     assert run.history.facts["exits"] == []
-    assert [file.parent.name for file in run.path.glob("nodes/*/threads.txt")] == ["n2"]
+    assert [file.parent.name for file in run.path.glob("nodes/*/threads.txt")] == ["node-2"]
     assert "r.Lock() // again" in (run.path / "report.html").read_text()
 
 

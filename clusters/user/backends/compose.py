@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any
 
 from crosswind._polling import until
 from crosswind._stored_texts import NOT_READY
+from crosswind._threads import ThreadDump
 from crosswind.clusters.container import compose_command, compose_copy, holders, sniffing
 from crosswind.clusters.container.addresses import addresses_of, end_of, machine_of
 from crosswind.clusters.container.compose_copy import Member
@@ -31,6 +32,7 @@ from crosswind.clusters.container.containers import STOPPED_WITHIN_S, Containers
 from crosswind.clusters.container.engine import SERVICE_LABEL, Condition, Engine
 from crosswind.clusters.container.leftovers import free_slot
 from crosswind.clusters.container.sidecar import check_clock, exec_command, image, service, start_shaper
+from crosswind.clusters.container.threads import threads_in
 from crosswind.clusters.disks.of_nodes import Disks, HasDisks
 from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
@@ -316,6 +318,10 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         if self.raft_recorder:
             await self.raft_recorder.save(into)
         host.save_records(self._data_dir, into, self.exits)
+
+    async def threads(self, node: str) -> ThreadDump | None:
+        project = self._running("threads")
+        return await threads_in(project.engine, project.names[node])
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
         """Copy a node's output and log files out of its container, which need not run, and return the copies."""
