@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from markupsafe import Markup
 
 from crosswind.checkers.history import FaultWindow
+from crosswind.reports import words
 from crosswind.reports.attempts import AttemptSpan, in_rows
 from crosswind.reports.measure import Measured, phases
 from crosswind.reports.page.svg import TimeScale, clipped, element, join, plot
@@ -35,6 +37,10 @@ _PIXELS_A_PERCENT = 9
 # Each bar adds about 300 bytes to the page.
 MAX_ATTEMPTS = 1500
 _ATTEMPT_ROW_HEIGHT = 16
+# How many characters fit into the gutter: in a lane's usual font, and in the small one.
+_MAX_LABEL = 16
+_MAX_SMALL_LABEL = 21
+_SMALL_LINE_HEIGHT = 11
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +94,7 @@ def cluster_chart(
     for group in filter(None, groups):
         for lane in group:
             lanes.append(element("svg", lane.bars, y=f"{y:g}", width="100%", height=lane.height))
-            labels.append(_label(lane.label, y + lane.height / 2, f"lane {lane.kind}"))
+            labels.append(_label(lane, y + lane.height / 2))
             y += lane.height
         y += 12
 
@@ -111,9 +117,26 @@ def cluster_chart(
     return Chart(gutter, picture, scale.range_us, kinds)
 
 
-def _label(text: str, y: float, class_: str) -> Markup:
-    return element(
-        "text", text, x=GUTTER_WIDTH - 12, y=f"{y:g}", dy="0.35em", text_anchor="end", class_=class_
+def _label(lane: Lane, middle: float) -> Markup:
+    """Write a lane's label into the gutter. A long one gets a smaller font, and as many lines as the lane has."""
+    text = words.visible(lane.label)
+    class_ = f"lane {lane.kind}" if len(text) <= _MAX_LABEL else f"lane {lane.kind} small"
+    max_lines = int(lane.height // _SMALL_LINE_HEIGHT)
+    lines = textwrap.wrap(text, _MAX_SMALL_LABEL)
+    if len(lines) > max_lines:
+        lines[max_lines - 1 :] = [f"…{text[1 - _MAX_SMALL_LABEL :]}"]
+    top = middle - _SMALL_LINE_HEIGHT * (len(lines) - 1) / 2
+    return join(
+        element(
+            "text",
+            line,
+            x=GUTTER_WIDTH - 12,
+            y=f"{top + row * _SMALL_LINE_HEIGHT:g}",
+            dy="0.35em",
+            text_anchor="end",
+            class_=class_,
+        )
+        for row, line in enumerate(lines)
     )
 
 
