@@ -144,6 +144,12 @@ def faults_at(measured: Measured, ns: int) -> str:
     return f"active faults: {descriptions or _describe_no_fault(measured, ns)}"
 
 
+def faults_between(measured: Measured, start_ns: int, end_ns: int) -> str:
+    """Describe the faults that were active within a span. If there were none, describe the most recent fault."""
+    descriptions = _describe_faults(measured, _overlapping(measured, start_ns, end_ns), start_ns)
+    return f"faults: {descriptions or _describe_no_fault(measured, start_ns)}"
+
+
 def faults_during(measured: Measured, loss: Loss) -> str:
     """Name the faults that may have caused a loss, the earliest first, and the failovers since the write."""
     written_ns = loss.start_ns if loss.written_ns is None else loss.written_ns

@@ -39,6 +39,7 @@ from crosswind.reports.rows import Row
 from crosswind.reports.rules import FAILED_CHECK
 from crosswind.reports.spans import fault_end_ns, leader_changes
 from crosswind.reports.stored.record import INDEX, LATEST, Run, RunDirectory, skim
+from crosswind.reports.write_gap import longest_write_gap
 
 # Findings after the first few are folded; all are on the page.
 OPEN_FINDINGS = 1
@@ -83,6 +84,7 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         conditions=passing.conditions(run),
         situations=passing.describe_situations(passing.situations_of(run)),
         outcome_meanings=passing.outcome_meanings(measured.counts),
+        write_gap=longest_write_gap(measured),
         not_simulated=environment.NOT_SIMULATED,
         figures=list(_figures(run, measured)),
         reproduction=words.reproduction(run.meta),
