@@ -10,7 +10,7 @@ from typing import Any
 
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.raft.messages.roles import Sign
-from crosswind.checkers.runs.leaderships import Leadership, observed
+from crosswind.checkers.runs.leaderships import Leadership, count_changes, elected
 from crosswind.checkers.runs.progress import has_leaders
 from crosswind.checkers.runs.upgrades import moves
 from crosswind.reports.measure import Measured, all_events
@@ -51,11 +51,7 @@ def leaderships(history: History) -> list[Leadership]:
     The records come from the event logs. Without those they come from Raft's messages, or else from the harness' polls.
     """
     if not history.events:
-        if history.raft and history.raft.reigns:
-            return [
-                Leadership(reign.first.seen_ns, reign.leader, reign.term) for reign in history.raft.reigns
-            ]
-        return observed(history)
+        return elected(history)
     return [
         Leadership(event["time_ns"], str(event.get("node")), event["term"])
         for event in all_events(history)
@@ -65,8 +61,7 @@ def leaderships(history: History) -> list[Leadership]:
 
 def leader_changes(history: History) -> int:
     """Count the leader changes of a run. The initial leader, or the initial leaders of all shards, do not count."""
-    elections = leaderships(history)
-    return sum(leadership.time_ns > elections[0].time_ns for leadership in elections)
+    return count_changes(leaderships(history))
 
 
 def role_spans(measured: Measured, node: str) -> list[Span]:

@@ -49,6 +49,18 @@ class _Poll:
     denials: set[str] = field(default_factory=set)
 
 
+def elected(history: History) -> list[Leadership]:
+    """Return the leaderships that Raft's messages show. Without those, return what the polls show, which is less."""
+    if history.raft and history.raft.reigns:
+        return [Leadership(reign.first.seen_ns, reign.leader, reign.term) for reign in history.raft.reigns]
+    return observed(history)
+
+
+def count_changes(won: Sequence[Leadership]) -> int:
+    """Count the changes of leader. The first leader does not count, nor do the first leaders of all shards."""
+    return sum(leadership.time_ns > won[0].time_ns for leadership in won)
+
+
 def observed(history: History) -> list[Leadership]:
     """Return the first leader and each later change of leader, in order of time.
 

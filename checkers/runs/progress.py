@@ -17,7 +17,7 @@ from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.host import TOO_SLOW, lag_within, only_too_slow
 from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.runs.coverage import slow_connects
-from crosswind.checkers.runs.leaderships import failovers, observed
+from crosswind.checkers.runs.leaderships import count_changes, elected, failovers, observed
 from crosswind.checkers.runs.refuted import cuts_clients
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import NS_PER_S, count, seconds
@@ -39,16 +39,14 @@ def progress(history: History) -> Verdict:
     # Routine work that harms nothing, such as maintenance, does not count as a fault here.
     faults = [fault for fault in history.faults() if fault.took_effect and fault.does.harms]
     calls = table_of(history)
-    leaderships = observed(history)
+    leaderships = elected(history)
 
     summary = "clients were served"
     if faults:
         served_faults = sum(_served_during(history, fault, calls) for fault in faults)
         summary += f" during {served_faults} of {count(len(faults), 'fault')}, and after the last"
     if has_leaders(history):
-        # A sharded system may have several first leaders, which are all seen at the same time.
-        changes = [leadership for leadership in leaderships if leadership.time_ns > leaderships[0].time_ns]
-        summary += f"; the leader changed {count(len(changes), 'time')}"
+        summary += f"; the leader changed {count(count_changes(leaderships), 'time')}"
 
     # A roll call asks each node after the faults, so `_stuck` can check every node. Without one, it is known only
     # whether any operation succeeded.
