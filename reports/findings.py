@@ -14,8 +14,9 @@ from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports import isolation, points, words
 from crosswind.reports.context import Loss, faults_at, faults_during, leaders, loss_of
 from crosswind.reports.measure import Measured
+from crosswind.reports.raft.clues import explain
 from crosswind.reports.raft.lessons import lesson_of
-from crosswind.reports.raft.sequence import Step, steps_of
+from crosswind.reports.raft.sequence import Step
 from crosswind.reports.rows import (
     FIRST_ROWS,
     Row,
@@ -345,6 +346,7 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         rows.sort(key=lambda row: row.start_ns < loss.start_ns)
 
     lesson = lesson_of(anomaly)
+    proof, causes = explain(measured, anomaly, lesson) if lesson else ((), ())
     rule = rule_of(verdict, anomaly)
     if verdict.workload:
         rule += f" (workload {verdict.workload})"
@@ -364,8 +366,8 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         crash=_blamed_crash(measured, cited(anomaly), time_ns, loss),
         workload=verdict.workload,
         sql=list(map(words.visible, statements_of(verdict, anomaly))),
-        proof=steps_of(measured, anomaly) if lesson else (),
-        causes=lesson.causes if lesson else (),
+        proof=proof,
+        causes=causes,
     )
 
 

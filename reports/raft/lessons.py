@@ -2,16 +2,40 @@
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from typing import NamedTuple
 
 from crosswind.checkers.raft.messages.proof import messages_of
 from crosswind.checkers.verdict import Anomaly
 
 
+class Clue(Enum):
+    """What may have happened to a node before it broke a rule. clues.py looks for these."""
+
+    RESTART = auto()  # of that node, within the proof
+    ANY_RESTART = auto()  # of any node, at any earlier time
+    # The others are messages that the node got.
+    LEADER = auto()  # an AppendEntries of its current term
+    VOTE = auto()
+    SNAPSHOT = auto()
+    LATER_TERM = auto()
+    OLD_REQUEST = auto()  # of an earlier term
+    OLD_REPLY = auto()  # to a request of an earlier term
+    SHORT_REQUEST = auto()  # an AppendEntries that ends before what the node has acknowledged
+    OVERLAP = auto()  # entries for places at which the node may have some
+
+
+class Cause(NamedTuple):
+    """A usual cause, and what would speak for it."""
+
+    text: str
+    clue: Clue | None = None
+
+
 class Lesson(NamedTuple):
     rule: str
     section: str
-    causes: tuple[str, ...]
+    causes: tuple[str | Cause, ...]
 
     @property
     def title(self) -> str:
@@ -19,13 +43,19 @@ class Lesson(NamedTuple):
 
 
 _UNSAVED_VOTE = "currentTerm and votedFor are not saved and synced before the reply, or not read at the start"
-_SNAPSHOT_OFFSET = "a log index is taken for a position in the log after a snapshot has shortened it"
-_UNSAVED_TRUNCATION = "replaced entries stay in the file or in a cache, and come back from there"
-_UNCHECKED_PREVIOUS = (
-    "AppendEntries does not compare prevLogTerm, or keeps entries that conflict with the leader's"
+_SNAPSHOT_OFFSET = Cause(
+    "a log index is taken for a position in the log after a snapshot has shortened it", Clue.SNAPSHOT
 )
-_EAGER_TRUNCATION = (
-    "AppendEntries cuts the log although no entry conflicts, so a late request removes newer entries"
+_UNSAVED_TRUNCATION = Cause(
+    "replaced entries stay in the file or in a cache, and come back from there", Clue.OVERLAP
+)
+_UNCHECKED_PREVIOUS = Cause(
+    "AppendEntries does not compare prevLogTerm, or keeps entries that conflict with the leader's",
+    Clue.OVERLAP,
+)
+_EAGER_TRUNCATION = Cause(
+    "AppendEntries cuts the log although no entry conflicts, so a late request removes newer entries",
+    Clue.SHORT_REQUEST,
 )
 _WRONG_COMPARISON = (
     "RequestVote does not compare the last terms first, and the lengths only if these are equal"
@@ -35,7 +65,11 @@ LESSONS = {
     "two-leaders": Lesson(
         "A term has at most one leader",
         "5.2",
-        (_UNSAVED_VOTE, "a candidate counts votes of another term", "the nodes disagree about the members"),
+        (
+            Cause(_UNSAVED_VOTE, Clue.ANY_RESTART),
+            Cause("a candidate counts votes of another term", Clue.OLD_REPLY),
+            "the nodes disagree about the members",
+        ),
     ),
     "no-majority": Lesson(
         "A leader needs the votes of a majority in its term",
@@ -49,17 +83,24 @@ LESSONS = {
         "Only the winner of a term's election sends entries in it",
         "5.2",
         (
-            "the sender of AppendEntries reads currentTerm without checking, under the same lock, that it still leads",
-            "a leader adopts a later term without becoming a follower",
-            "a candidate wins by late votes from an earlier term, or without any",
+            Cause(
+                "the sender of AppendEntries reads currentTerm without checking, under the same lock,"
+                " that it still leads",
+                Clue.LATER_TERM,
+            ),
+            Cause("a leader adopts a later term without becoming a follower", Clue.LATER_TERM),
+            Cause("a candidate wins by late votes from an earlier term, or without any", Clue.OLD_REPLY),
         ),
     ),
     "two-votes": Lesson(
         "A node votes for at most one candidate in a term",
         "5.2",
         (
-            f"after a restart: {_UNSAVED_VOTE}",
-            "votedFor is cleared without a new term, for example whenever the node becomes a follower",
+            Cause(f"after a restart: {_UNSAVED_VOTE}", Clue.RESTART),
+            Cause(
+                "votedFor is cleared without a new term, for example whenever the node becomes a follower",
+                Clue.LEADER,
+            ),
             "RequestVote does not check votedFor, or does not set it",
         ),
     ),
@@ -67,8 +108,9 @@ LESSONS = {
         "A node's term never falls, not even in a restart",
         "5.1",
         (
-            f"after a restart: {_UNSAVED_VOTE}",
-            "a handler adopts a message's term without checking that it is later",
+            Cause(f"after a restart: {_UNSAVED_VOTE}", Clue.RESTART),
+            Cause("a handler adopts a message's term without checking that it is later", Clue.OLD_REQUEST),
+            Cause("the term of a late reply is adopted", Clue.OLD_REPLY),
         ),
     ),
     "old-message-obeyed": Lesson(
@@ -80,9 +122,15 @@ LESSONS = {
         "A node keeps the entries that it has acknowledged",
         "5.3",
         (
-            "after a restart: entries are not saved and synced before the reply, or not read at the start",
+            Cause(
+                "after a restart: entries are not saved and synced before the reply, or not read at the start",
+                Clue.RESTART,
+            ),
             _EAGER_TRUNCATION,
-            "InstallSnapshot drops later entries, or AppendEntries mishandles entries that a snapshot covers",
+            Cause(
+                "InstallSnapshot drops later entries, or AppendEntries mishandles entries that a snapshot covers",
+                Clue.SNAPSHOT,
+            ),
             "a candidate reports another entry than its last, for example when a snapshot has emptied its log",
         ),
     ),
@@ -91,9 +139,12 @@ LESSONS = {
         "5.4.1",
         (
             _WRONG_COMPARISON,
-            "after a restart of the voter: its entries are not saved and synced before the reply",
+            Cause(
+                "after a restart of the voter: its entries are not saved and synced before the reply",
+                Clue.RESTART,
+            ),
             _EAGER_TRUNCATION,
-            "the voter overlooks the entries in its snapshot",
+            Cause("the voter overlooks the entries in its snapshot", Clue.SNAPSHOT),
         ),
     ),
     "false-claim": Lesson(
@@ -110,10 +161,13 @@ LESSONS = {
         "Entries with the same index and term are equal",
         "5.3",
         (
-            "a node that is no longer the leader appends a client's command under the new term",
-            "a follower appends entries at its log's end, and not after prevLogIndex",
+            Cause(
+                "a node that is no longer the leader appends a client's command under the new term",
+                Clue.LATER_TERM,
+            ),
+            Cause("a follower appends entries at its log's end, and not after prevLogIndex", Clue.OVERLAP),
             _UNSAVED_TRUNCATION,
-            "a node leads a term again after a restart",
+            Cause("a node leads a term again after a restart", Clue.ANY_RESTART),
             _SNAPSHOT_OFFSET,
         ),
     ),
@@ -126,7 +180,10 @@ LESSONS = {
         "A request's entries follow prevLogIndex without a gap",
         "5.3",
         (
-            "as a follower, the node appended entries that it had already, or that its snapshot covers",
+            Cause(
+                "as a follower, the node appended entries that it had already, or that its snapshot covers",
+                Clue.OVERLAP,
+            ),
             _SNAPSHOT_OFFSET,
         ),
     ),
@@ -135,8 +192,11 @@ LESSONS = {
         "5.3",
         (
             "prevLogTerm, or an entry's term, is not read from the log at that index",
-            "AppendEntries does not refuse a request of an earlier term, so an old leader changed this log",
-            "a node leads a term again after a restart",
+            Cause(
+                "AppendEntries does not refuse a request of an earlier term, so an old leader changed this log",
+                Clue.OLD_REQUEST,
+            ),
+            Cause("a node leads a term again after a restart", Clue.ANY_RESTART),
             _SNAPSHOT_OFFSET,
         ),
     ),
@@ -145,7 +205,10 @@ LESSONS = {
         "5.3",
         (
             "matchIndex is set from the leader's present log, and not from the request that was answered",
-            "a reply from an earlier term is counted, or matchIndex is not reset after an election",
+            Cause(
+                "a reply from an earlier term is counted, or matchIndex is not reset after an election",
+                Clue.OLD_REPLY,
+            ),
             "the majority is too small, or the leader counts itself twice",
         ),
     ),
@@ -157,7 +220,11 @@ LESSONS = {
     "leader-incomplete": Lesson(
         "A new leader has all committed entries",
         "5.4",
-        (_WRONG_COMPARISON, "nodes have lost acknowledged entries in a restart", _UNCHECKED_PREVIOUS),
+        (
+            Cause(_WRONG_COMPARISON, Clue.VOTE),
+            Cause("nodes have lost acknowledged entries in a restart", Clue.ANY_RESTART),
+            _UNCHECKED_PREVIOUS,
+        ),
     ),
     "answered-before-commit": Lesson(
         "A client learns of a write only after it is committed",
@@ -171,20 +238,28 @@ LESSONS = {
     "answered-for-other-entry": Lesson(
         "A client gets the result of its own entry",
         "8",
-        ("the handler waits for an index, and does not check that the entry there still has its term",),
+        (
+            Cause(
+                "the handler waits for an index, and does not check that the entry there still has its term",
+                Clue.LATER_TERM,
+            ),
+        ),
     ),
     "duplicate-apply": Lesson(
         "A command takes effect once",
         "8",
         (
             "a client or a forwarding node retries, and the state machine does not know the request's number",
-            "entries are applied again after a restart or a snapshot",
+            Cause("entries are applied again after a restart or a snapshot", Clue.SNAPSHOT),
         ),
     ),
     "wrong-content": Lesson(
         "Every node applies all entries, in the log's order",
         "5.4.3",
-        ("entries are applied concurrently", "a snapshot's state does not belong to its index"),
+        (
+            "entries are applied concurrently",
+            Cause("a snapshot's state does not belong to its index", Clue.SNAPSHOT),
+        ),
     ),
     "real-time-order": Lesson(
         "The log's order fits real time", "8", ("a write was answered before its entry had its final place",)
@@ -194,8 +269,8 @@ LESSONS = {
         "8",
         (
             "a node answers from its own state, although no majority has confirmed that it still leads",
-            "a new leader answers before it has applied an entry of its own term",
-            "a snapshot has replaced a newer state",
+            Cause("a new leader answers before it has applied an entry of its own term", Clue.VOTE),
+            Cause("a snapshot has replaced a newer state", Clue.SNAPSHOT),
         ),
     ),
 }

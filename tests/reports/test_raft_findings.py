@@ -1,12 +1,15 @@
 """A stored run with Raft's messages is judged, explained and drawn."""
 
+from dataclasses import replace
+
 import pytest
 
 from crosswind._raft_messages import MESSAGES_FILE, encode_line
+from crosswind.checkers.runs.progress import progress
 from crosswind.harness.judging.judge import judge
 from crosswind.reports.hunt.failures import failures_in
 from crosswind.reports.page.html import render
-from crosswind.reports.spans import role_spans
+from crosswind.reports.spans import leader_changes, role_spans
 from crosswind.reports.stored.record import RunDirectory, load
 from crosswind.reports.terminal.text import failure, findings_of, raft_lines, verdict_lines
 from tests.checkers.raft.transcripts import Story
@@ -49,18 +52,19 @@ def test_the_terminal_leads_with_the_first_violation_and_its_proof(forgotten_vot
     assert steps == [
         "a → b  RequestVote term=2 last=1@1",
         "b → a  vote granted, term=2",
+        "a → b  AppendEntries term=2 prev=1@1 [] commit=0",
         "b      fault: kill",
         "b      restart",
         "c → b  RequestVote term=2 last=1@1",
         "b → c  vote granted, term=2",
     ]
-    assert "votedFor" in text
+    assert "usual causes:\n  - after a restart" in text
     assert text.partition("\nreport:")[0] in "\n".join(raft_lines(forgotten_vote))
 
 
 def test_the_report_draws_the_proof_and_the_terms(forgotten_vote):
     page = render(forgotten_vote)
-    assert page.count('<g class="step-') == 6
+    assert page.count('<g class="step-') == 7
     assert "term=&lt;b&gt;epoch" in page
     measured, _ = findings_of(forgotten_vote)
     roles = {node: [(span.state, span.term) for span in role_spans(measured, node)] for node in "ab"}
@@ -107,3 +111,51 @@ def test_a_secret_in_an_entry_is_hidden(tmp_path, monkeypatch):
     for text in (render(run), verdict_lines(run.verdicts)):
         assert "login" in text
         assert secret not in text
+
+
+def first_finding(text, path, *, broken):
+    _, findings = findings_of(stored(Story(text, broken=broken), path))
+    return findings[0]
+
+
+@pytest.mark.parametrize(
+    ("has_clue", "cause"), [(True, "votedFor is cleared"), (False, "RequestVote does not check")]
+)
+def test_the_causes_of_two_votes_follow_what_happened_between_them(tmp_path, has_clue, cause):
+    text = """
+        a → b  RequestVote term=2 last=1@1
+        b → a  vote granted, term=2
+      + a → b  AppendEntries term=2 prev=1@1 [] commit=0
+        c      fault kill
+        c → b  RequestVote term=2 last=1@1
+        b → c  vote granted, term=2
+    """
+    finding = first_finding(text, tmp_path, broken=has_clue)
+    assert finding.causes[0].startswith(cause)
+    assert "restart" not in " ".join(finding.causes)
+    assert any("AppendEntries" in step.text for step in finding.proof) == has_clue
+
+
+@pytest.mark.parametrize(
+    ("clue", "cause"),
+    [
+        ("AppendEntries term=1 prev=1@1 [2@1] commit=0", "AppendEntries cuts the log"),
+        ("InstallSnapshot term=1 last=1@1", "InstallSnapshot drops"),
+    ],
+)
+def test_lost_entries_are_shown_with_the_request_that_may_have_removed_them(tmp_path, clue, cause):
+    text = f"""
+        a → b  AppendEntries term=1 prev=1@1 [2@1 3@1] commit=0
+        b → a  append accepted, term=1
+        a → b  {clue}
+        a → b  AppendEntries term=1 prev=3@1 [] commit=0
+        b → c  RequestVote term=2 last=2@1
+    """
+    finding = first_finding(text, tmp_path, broken=False)
+    assert [step.text for step in finding.proof[2:-1]] == [clue]
+    assert finding.causes[0].startswith(cause)
+
+
+def test_the_table_and_progress_count_the_same_changes_of_leader(forgotten_vote):
+    history = replace(forgotten_vote.history, facts=forgotten_vote.history.facts | {"has_leaders": True})
+    assert len(progress(history).evidence["leaders"]) - 1 == leader_changes(history) == 2
