@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from crosswind._log import waiting_for
 from crosswind._polling import until
 from crosswind.clusters import elections
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import Source
 from crosswind.clusters.logs.follower import LogFollower
@@ -338,6 +338,8 @@ class Described(ABC):
             """Return whether a node leads. If none does for a while, call `prepare`, which may form the cluster."""
             nonlocal is_prepared, prepare_error
             leader = await self.leader()
+            if not leader:
+                self.expect_no_exit("a node led")
             await self._check_raft(expects_messages=time.monotonic() >= expects_messages_at_s)
             if leader:
                 return True
@@ -374,6 +376,19 @@ class Described(ABC):
         # From now on, record which nodes the clients connect to.
         self._routes = ClientRoutes(self._client_nodes())
         self._routes.watch()
+
+    def expect_no_exit(self, goal: str) -> None:
+        """Raise ClusterError if a node has ended by itself, and the others have had the time to go on without it.
+
+        goal: what the caller is still waiting for, such as "a node led"
+        """
+        for node_exit in self.exits:
+            if time.monotonic() - node_exit["time_ns"] / 1e9 >= self.leader_deadline_s:
+                name = node_exit["node"]
+                last_output = node_exit.get("why") or "see the end of its log"
+                raise node_ended(
+                    name, f"{name} ended with code {node_exit['code']} before {goal}: {last_output}"
+                )
 
     async def _check_raft(self, *, expects_messages: bool) -> None:
         if self.raft_recorder:
@@ -549,6 +564,7 @@ class Described(ABC):
 
     async def _prepare(self) -> bool:
         if self.description.prepare:
+            self.expect_no_exit("`prepare` succeeded")
             await self._calls.call(self.description.prepare, self._as_peers())
         return True
 

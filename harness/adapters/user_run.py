@@ -20,6 +20,8 @@ from crosswind.harness.protocols import Client, Clients, Slot
 from crosswind.nemesis.in_force import in_force
 from crosswind.system.description import Description
 
+_EXIT_POLL_S = 0.5
+
 
 class UserClients(Clients):
     """The factory of a run's clients, which are instances of the system's class `Client`."""
@@ -81,7 +83,15 @@ class UserPhases:
         self._has_waited_in_vain = False  # `settled` has had its full time, and is still false.
 
     async def begin(self) -> None:
-        await self._around.begin(self._rehearsal_timeout_s)
+        rehearsal = asyncio.create_task(self._around.begin(self._rehearsal_timeout_s))
+        try:
+            while not rehearsal.done():
+                self._cluster.expect_no_exit("the load began")
+                await asyncio.wait([rehearsal], timeout=_EXIT_POLL_S)
+        finally:
+            rehearsal.cancel()
+            await asyncio.wait([rehearsal])
+        rehearsal.result()
 
     async def after_step(self) -> None:
         await self._cluster.recover(lambda: in_force(self._cluster).silenced)
