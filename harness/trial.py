@@ -528,8 +528,12 @@ class Trial:
         budget = self.plan.budget
         latest_end_s = now_s() + budget.max_load_s(time.monotonic()) if budget else math.inf
 
+        def has_time() -> bool:
+            # An early heal would hide that a Raft is stuck.
+            return now_s() < latest_end_s or (self.harm is not None and self.harm.awaits_write)
+
         async def abort_when_stopped() -> None:
-            while (self._stop_reason is None and now_s() < latest_end_s) or self.recorder.acting:
+            while (self._stop_reason is None and has_time()) or self.recorder.acting:
                 await asyncio.sleep(STOP_CHECK_S)
             if self._stop_reason is None:
                 self._ran_out_of_time = True

@@ -144,6 +144,7 @@ class UserSystem(System[Described]):
             )
         self.has_replicas = bool(has_replicas)
         self.declares_raft = self.description.raft is not None
+        self.stall_limit_s = self.options.catch_up_s if self.declares_raft else 0.0
         self.not_promised = self.options.not_promised
 
         self.has_sql = self.description.has_sql

@@ -17,6 +17,7 @@ import msgspec
 from crosswind.checkers.formats.jsonl import parse_ops
 from crosswind.checkers.history import NEMESIS, Op, OpType, in_order
 from crosswind.checkers.online.outcomes import outcome_of
+from crosswind.checkers.runs.writes import WRITE_OPERATIONS
 from crosswind.harness.clients.history_file import Entry, HistoryFile
 from crosswind.reports.stored.record import RecordError
 from crosswind.reports.stored.statements import STATEMENTS
@@ -36,6 +37,7 @@ class Recorder:
     rush_until_ns: until when the clients of `Plan.rushing` hurry. commits: their successful writes
     counts: the number of completed client operations of each type
     outcomes: the same operations, counted by the outcome that reports show
+    writes: how many writes of the built-in workloads have succeeded
     """
 
     now_ns: Callable[[], int] = time.monotonic_ns
@@ -47,6 +49,7 @@ class Recorder:
         self.length = len(self.ops)
         self.acting = self.faults = self.fault_steps = 0
         self.rush_until_ns = self.commits = 0
+        self.writes = 0
         self._last_heal_ns: int | None = None
         self._file: HistoryFile | None = None
         self._statements: BinaryIO | None = None
@@ -182,4 +185,6 @@ class Recorder:
             else:
                 self.counts[kind] += 1
                 self.outcomes[outcome_of(kind, error)] += 1
+                if kind == "ok" and f.rpartition("/")[2] in WRITE_OPERATIONS:
+                    self.writes += 1
         return entry

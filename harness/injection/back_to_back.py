@@ -3,12 +3,17 @@
 The next fault begins as soon as the system serves clients again. A pair of faults (nemesis/pairs.py) counts as one
 turn. Its second fault begins after the first has had its effect, or after the first was healed.
 
-If a fault kills, pauses or partitions at most half of a role's nodes, it lasts until another node leads and clients
-are served, if the data has replicas.
-A pause or partition also lasts at least `failover_s`, so that timeouts expire. A fault that leaves all
-nodes connected lasts until enough operations have succeeded during it. The first round follows the order of
---nemesis, and later rounds are shuffled by the seed. After the first fault, a fault begins only if it is likely to
-end within the time limit.
+How long a fault lasts depends on what it leaves. With three replicas and `failover_s = 1`, for example:
+
+    a latency              until 60 operations have succeeded under it, but at most 2 s
+    a kill of the leader   until another node leads and clients are served, but at most 3 s; and then 0.5 s more
+    a pause or partition   the same, but at least 1 s, so that timeouts expire
+    a kill of all nodes    0.5 s, since no failover can be expected
+
+A Raft that keeps a quorum must go on. So its fault also stays until a write succeeds, for up to `catch_up_s`.
+
+The first round follows the order of --nemesis, and later rounds are shuffled by the seed. After the first fault, a
+fault begins only if it is likely to end within the time limit.
 """
 
 from __future__ import annotations
@@ -29,6 +34,7 @@ from crosswind.checkers.run_facts import BackToBackFacts, RunFacts, StartedPair
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
 from crosswind.harness.injection.injector import SERVES_WITHIN_S, Injector
+from crosswind.harness.injection.quorum import leaves_quorum
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.protocols import Cluster
 from crosswind.nemesis import NEMESES
@@ -127,9 +133,10 @@ class BackToBack(Injector):
         self._may_skip = plan.may_skip
         self._failover_s = plan.pace * FAILOVER_S / 2
         self._election_timeout_s = 2 * self._failover_s + SLACK_S  # Two failovers, because votes may split.
-        self._rushes = bool(plan.rushing)
+        self._has_burst_clients = bool(plan.rushing)
         self._has_background = plan.background_maintenance
         self._has_replicas = plan.subject.has_replicas
+        self._stall_limit_s = plan.subject.stall_limit_s
         self._restart_s = plan.budget.restart_s if plan.budget else 0.0
         self._fault_free_s = plan.budget.fault_free_s if plan.budget else 0.0
 
@@ -242,7 +249,8 @@ class BackToBack(Injector):
                 # Skip a fault that would end too late, unless it is the run's first fault. The round goes on, because
                 # a shorter fault may still fit.
                 is_first_fault = not self._attempted_kinds
-                if not is_first_fault and now_s() + self._expected_s(name) + CALM_AT_END_S > until_s:
+                would_miss_deadline = now_s() + self._expected_s(name) + CALM_AT_END_S > until_s
+                if would_miss_deadline and not is_first_fault:
                     is_out_of_time = True
                     continue
 
@@ -288,6 +296,7 @@ class BackToBack(Injector):
         The answer is 1, except for a pair that restarts a node under a fault within that node, such as a wrong clock.
         Such a turn tests only one node, whereas a fault of links involves both of their ends. So the pair gets a turn
         for each node. If replicas elect a leader, one turn is enough, because the leader is the node that matters.
+        For example, `kill-during-clock@same` gets three turns on three shards, and one on a Raft.
         """
         pair = Pair.parse(name)
         if pair is None or pair.on != SAME:
@@ -326,7 +335,7 @@ class BackToBack(Injector):
         first_step = replace(first.inject, number=next(self._step_numbers))
         follows = Follows(first_step.number, variant.when, variant.on)
         second_step = replace(second.inject, number=next(self._step_numbers), follows=follows)
-        if self._ends_all_shards(first_step, second_step):
+        if self._kills_all_shards(first_step, second_step):
             second_step = replace(second_step, target="all")
         return [replace(first, inject=first_step), replace(second, inject=second_step)]
 
@@ -338,7 +347,11 @@ class BackToBack(Injector):
         return self._aimed_faults[kind].name not in NEMESES
 
     def _expected_s(self, name: str) -> float:
-        """Estimate how many seconds it takes to inject, hold and heal a fault or a pair of faults."""
+        """Estimate how many seconds it takes to inject, hold and heal a fault or a pair of faults.
+
+        With `failover_s = 1`, a latency takes 0.5 s, a kill 2.5 s, and a change of members 4.5 s. After its first turn,
+        a fault's measured time replaces this guess.
+        """
         if name in self._last_duration_s:
             return self._last_duration_s[name]
         if pair := Pair.parse(name):
@@ -374,6 +387,39 @@ class BackToBack(Injector):
             return
         while not any(leader not in without for leader in await self._leaders()):
             await asyncio.sleep(LEADER_POLL_S)
+
+    async def _wait_for_failover(self, max_hold_s: float) -> None:
+        """Wait until the remaining nodes serve clients. Give up after two failovers, unless a Raft keeps its quorum.
+
+        For example, a Raft repairs a follower's log for 24 s before it commits again. A heal after 3 s would hide that.
+        """
+        stall_ends_s = now_s() + self._stall_limit_s + SLACK_S
+        self.awaits_write = math.isinf(max_hold_s) and self._promises_writes()
+        try:
+            await self._wait_for_first_failover()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(max_hold_s, self._election_timeout_s)):
+                    await self._wait_for_leader(self._unavailable_nodes)
+                    await self._wait_until_served(math.inf)
+            if self.awaits_write:
+                await self._wait_for_write(stall_ends_s - now_s())
+        finally:
+            self.awaits_write = False
+
+    def _promises_writes(self) -> bool:
+        """Return whether the system must acknowledge writes under the one active fault."""
+        if not self._stall_limit_s or len(self._active_faults) > 1:
+            return False
+        effects = in_force(self._cluster)
+        return leaves_quorum(self._cluster.nodes, effects.silenced, effects.cut)
+
+    async def _wait_for_write(self, within_s: float) -> None:
+        def write_count() -> int:
+            # A user's workload does not say which of its operations write.
+            return self._recorder.writes or self._recorder.counts["ok"]
+
+        earlier_count = write_count()
+        await until(lambda: write_count() > earlier_count, within_s, POLL_S, what="a write under the fault")
 
     async def _wait_for_first_failover(self) -> None:
         """Wait up to the end of the load for a new leader, once, if the run's time budget asks for that."""
@@ -419,7 +465,8 @@ class BackToBack(Injector):
         async with asyncio.TaskGroup() as group:
             async with self._fault_active(first, approach_s, target, leads=is_leader) as evidence:
                 # Leave out the second fault if the first never began, hit no node, or failed.
-                if evidence is None or not evidence.nodes or first.inject.number in self._inject_errors:
+                has_failed = first.inject.number in self._inject_errors
+                if evidence is None or not evidence.nodes or has_failed:
                     return
                 hit_nodes = sorted(evidence.nodes, key=lambda node: node != target)  # The target comes first.
                 run_second = partial(
@@ -435,7 +482,8 @@ class BackToBack(Injector):
         """Choose the target node for one fault of a pair. Return the node and whether it is a leader.
 
         Each time that a pair is repeated, it hits a node that it has hit least often. This is because the node that
-        matters, for example one with a special job, need not be a leader.
+        matters, for example one with a special job, need not be a leader. So if a leads, three turns that want a
+        follower hit b, then c, and then one of the two.
         """
         leaders = await self._leaders() if len(self._cluster.nodes) > 1 else []
         with_wanted_role = [node for node in candidates if (node in leaders) == wants_leader(step)]
@@ -482,7 +530,7 @@ class BackToBack(Injector):
         # If the step was drawn for all nodes, let it hit them all instead of only the target, because some data loss
         # shows only if no node is spared. But keep the single target if either fault is "fragile", which means that
         # the fault may destroy data that a node has acknowledged.
-        may_hit_all = follows.on == SAME or self._ends_all_shards(first, step)
+        may_hit_all = follows.on == SAME or self._kills_all_shards(first, step)
         hits_all = may_hit_all and step.target == "all" and step.nemesis not in self._adaptive
         if hits_all and not is_fragile(self._nemesis(first.nemesis), nemesis):
             target = ""
@@ -499,7 +547,7 @@ class BackToBack(Injector):
         # If the second fault took a node away, that node is back now. Let it work for a while under the first fault.
         if follows.when == DURING and takes_away(declared(nemesis)):
             timeout_s = self._failover_s + SLACK_S if self._has_replicas else 0.0
-            min_wait_s = CALM_S if self._ends_all_shards(first, step) else SLACK_S
+            min_wait_s = CALM_S if self._kills_all_shards(first, step) else SLACK_S
             await asyncio.gather(self._wait_until_served(timeout_s), asyncio.sleep(min_wait_s))
 
     async def _wait_for_maintenance(self, nodes: Sequence[str]) -> None:
@@ -513,7 +561,7 @@ class BackToBack(Injector):
         )
         self.next_to_restart = ()
 
-    def _ends_all_shards(self, first: Step, second: Step) -> bool:
+    def _kills_all_shards(self, first: Step, second: Step) -> bool:
         """Return whether a pair kills a shard during the kill of another, in a system without replicas.
 
         The second kill then hits all shards, because any of them may coordinate the commits of the dead one.
@@ -623,8 +671,9 @@ class BackToBack(Injector):
         # If the clients hurry around faults, let them gather speed first. That is left out while nodes are unavailable,
         # and for a fault that must directly follow the healing of another.
         must_begin_at_once = step.follows is not None and step.follows.when != DURING
-        if self._rushes and not self._unavailable_nodes and not must_begin_at_once:
-            await self._run_up()
+        can_warm_up = not self._unavailable_nodes and not must_begin_at_once
+        if self._has_burst_clients and can_warm_up:
+            await self._warm_up()
 
         if adaptive:
             aimed_step = self._aimed_step(step)
@@ -632,7 +681,7 @@ class BackToBack(Injector):
                 return None
         return step
 
-    async def _run_up(self) -> None:
+    async def _warm_up(self) -> None:
         """Make clients hurry until their transactions commit one after another."""
         target_commits = self._recorder.commits + RUN_UP
 
@@ -685,12 +734,8 @@ class BackToBack(Injector):
                 POLL_S,
                 what="operations that succeed under the fault",
             )
-        elif self._has_replicas and _leaves_enough(self._unavailable_nodes, self._cluster.roles):
-            await self._wait_for_first_failover()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(max_hold_s, self._election_timeout_s)):
-                    await self._wait_for_leader(self._unavailable_nodes)
-                    await self._wait_until_served(math.inf)
+        elif self._has_replicas and _allows_failover(self._unavailable_nodes, self._cluster.roles):
+            await self._wait_for_failover(max_hold_s)
         effect_at_s = now_s() if hit_nodes else started_s
 
         # The fault usually lingers after its effect, so that clients can see what it has broken. That is pointless if
@@ -738,8 +783,11 @@ def _name_of_turn(faults: Sequence[Turn]) -> str:
     return str(Pair(first.word, last.word, last.follows.when, last.follows.on))
 
 
-def _leaves_enough(hit_nodes: Collection[str], roles: Mapping[str, str]) -> bool:
-    """Return whether at least half of the nodes of each role are not hit, so that the system may go on."""
+def _allows_failover(hit_nodes: Collection[str], roles: Mapping[str, str]) -> bool:
+    """Return whether at least half of the nodes of each role are not hit, so that the system may go on.
+
+    For example, one of two APIs and one of three databases may be down together, but not two of the databases.
+    """
     role_sizes = Counter(roles.values())
     hits_by_role = Counter(roles[node] for node in hit_nodes)
     return all(hits <= role_sizes[role] / 2 for role, hits in hits_by_role.items())

@@ -96,6 +96,7 @@ class Injector:
         self.raised: list[Exception] = []  # The exceptions of these failures.
         # Whether a fault could not be healed, or must be the last one. No more faults are injected then.
         self.stuck = False
+        self.awaits_write = False  # Whether a fault must stay until a write succeeds, even if the time is up.
         self.late_s = 0.0  # How far the run has fallen behind its schedule.
         self.left_out: list[int] = []  # The numbers of the steps that were skipped.
         self.next_to_restart: Sequence[str] = ()  # The nodes that background maintenance must visit first.

@@ -1,4 +1,7 @@
-"""Defines `Plan`, the data structure that holds all settings of a run."""
+"""Defines `Plan`, the data structure that holds all settings of a run.
+
+A new setting needs a field, and a check in `__post_init__`. `command` then gives it a flag, and `to_json` stores it.
+"""
 
 from __future__ import annotations
 
@@ -131,7 +134,8 @@ class Plan:
         self._fill_in_defaults()
         for name in ("seed", "time_limit_s", "rate", "concurrency", "nodes", "client_processes", "stretch"):
             value = getattr(self, name)
-            if not isinstance(value, Real) and (name, value) != ("rate", AUTO_RATE):
+            is_auto_rate = name == "rate" and value == AUTO_RATE
+            if not isinstance(value, Real) and not is_auto_rate:
                 raise PlanError(f"{name}={value!r}: expected a number")
         self._set("cluster", full_name(self.cluster))
         if self.schedule is not None:
@@ -215,7 +219,8 @@ class Plan:
     def _fill_in_defaults(self) -> None:
         """Replace options that are None with their defaults, and list them in `not_given`.
 
-        An option whose default was later changed, by a copy of the plan or by a schedule, counts as given.
+        An option whose default was later changed, by a copy of the plan or by a schedule, counts as given. For
+        example, a schedule of 60 s raises `time_limit_s`, so the run keeps to that and chooses no length of its own.
         """
         missing = [name for name in _DEFAULTS if getattr(self, name) is None]
         for name in missing:
@@ -225,11 +230,15 @@ class Plan:
         self._set("not_given", tuple(name for name in at_default if name in never_given))
 
     def _split_pairs(self) -> None:
-        """Move pairs of faults from `nemeses` to `turns`. Clear `turns` if `nemeses` changed or a schedule is given."""
+        """Move pairs of faults from `nemeses` to `turns`. Clear `turns` if `nemeses` changed or a schedule is given.
+
+        For example, ("pause", "kill-during-clock") becomes the turns, and leaves pause, clock and kill as nemeses.
+        """
+        has_outdated_turns = self.schedule is not None or kinds_in(self.turns) != self.nemeses
         if any(map(Pair.parse, self.nemeses)):
             self._set("turns", tuple(dict.fromkeys(self.nemeses)))
             self._set("nemeses", kinds_in(self.nemeses))
-        elif self.schedule is not None or kinds_in(self.turns) != self.nemeses:
+        elif has_outdated_turns:
             self._set("turns", ())
         if self.turns:
             self._set("back_to_back", True)
@@ -251,7 +260,8 @@ class Plan:
         try:
             if self.needs_disks:
                 check_disks()
-            if self.cluster == "local" and self.ssh is None and "clock" in self.needs:
+            has_local_nodes = self.cluster == "local" and self.ssh is None
+            if has_local_nodes and "clock" in self.needs:
                 check_clocks()
         except ClusterError as error:
             raise PlanError.about(f"--nemesis={','.join(self.nemeses)}", str(error)) from None
@@ -322,7 +332,8 @@ class Plan:
             raise PlanError.about(
                 f"--attach {option}", "a running cluster keeps its settings; leave out one of the two flags"
             )
-        if not (isinstance(self.snapshot_entries, int) and 1 <= self.snapshot_entries <= 10_000_000):
+        is_in_range = isinstance(self.snapshot_entries, int) and 1 <= self.snapshot_entries <= 10_000_000
+        if not is_in_range:
             raise PlanError.about(option, "expected a whole number from 1 to 10000000")
 
     def _check_shape(self) -> None:
@@ -338,7 +349,8 @@ class Plan:
                 continue
 
             option = f"--{_option_name(name)}={_format_value(value)}"
-            if not (isinstance(value, number_type) and minimum <= cast(float, value) <= maximum):
+            is_in_range = isinstance(value, number_type) and minimum <= cast(float, value) <= maximum
+            if not is_in_range:
                 expected = "a whole number" if number_type is int else "a number"
                 raise PlanError.about(option, f"expected {expected} from {minimum} to {maximum}")
             if self.system == ORCHESTRATOR:
@@ -453,9 +465,11 @@ class Plan:
     @property
     def least_rate(self) -> float:
         """Return the rate, or the initial rate if it is automatic."""
-        if not isinstance(self.rate, str) and "rate" not in self.not_given:
+        has_given_rate = "rate" not in self.not_given
+        if has_given_rate and not isinstance(self.rate, str):
             return self.rate
-        # The default rate grows with the number of clients that several workloads need.
+        # The default rate grows with the number of clients that several workloads need. Twice the usual clients
+        # get twice the usual rate, so that each is as busy as in a run of one workload.
         return max(RATE, RATE * len(self.workloads) * shapes.CLIENTS_A_WORKLOAD // CONCURRENCY)
 
     @property
@@ -476,7 +490,8 @@ class Plan:
     def length_s(self) -> float:
         """Return how long the load and the faults last: as long as requested, or as the nemeses need.
 
-        For a user-defined system, the default is long enough for three faults.
+        For a user-defined system, the default is long enough for three faults. A time limit is only a minimum: if a
+        fault needs 4 s and the pace is 2, --time-limit=5 gives 8 s. Back to back, it gives 5 s.
         """
         if self.back_to_back:
             return self.time_limit_s
@@ -488,7 +503,8 @@ class Plan:
         # The run is at least as long as its faults need, scaled by the pace. If the user gave no time limit, it is also
         # at least as long as the system asks for (`least_time_s`), and as each nemesis usually takes.
         usual_length_s = 0.0
-        if not self.has_time_limit and self.nemeses != ("none",):
+        has_faults = self.nemeses != ("none",)
+        if has_faults and not self.has_time_limit:
             min_lengths_s.append(self.subject.least_time_s)
             usual_length_s = max(getattr(nemesis, "usual_time_s", 0.0) for nemesis in self.faults().values())
         return max(self.time_limit_s, self.pace * max(min_lengths_s), usual_length_s)
@@ -607,6 +623,7 @@ class Planner(Protocol):
     has_networks: whether the system's nodes can run on hosts or behind proxies
     has_sql:      whether the system uses the SQL client
     declares_raft: whether the system's class has its Raft messages checked
+    stall_limit_s: how long a user's Raft may acknowledge no write although it has a quorum; 0 for other systems
     not_promised: the faults that the system does not promise to survive
     """
 
@@ -615,6 +632,7 @@ class Planner(Protocol):
     has_sql: bool = False
     has_replicas: bool = True
     declares_raft: bool = False
+    stall_limit_s: float = 0.0
     not_promised: Sequence[str] = ()
     max_value_bytes: int = 0
 

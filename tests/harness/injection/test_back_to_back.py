@@ -16,6 +16,7 @@ from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
 from crosswind.harness.errors import PlanError
 from crosswind.harness.injection.back_to_back import BackToBack
+from crosswind.harness.injection.quorum import leaves_quorum
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.run import run_plan
@@ -89,11 +90,11 @@ class Model:
         return {"->".join(links[0]): {"lost_replies": self.lost_replies.pop(0) if self.lost_replies else 1}}
 
 
-def play(kinds=KINDS, seed=1, schedule=None, cluster=None, **options):
+def play(kinds=KINDS, seed=1, schedule=None, cluster=None, system=stores.Led, **options):
     """Return the injector, the history and the seconds that the faults took."""
     clock = VirtualClock()
     cluster = cluster or Model()
-    plan = Plan("register", kinds, seed, system=word_of(stores.Led), back_to_back=True, **options)
+    plan = Plan("register", kinds, seed, system=word_of(system), back_to_back=True, **options)
     recorder = Recorder(clock.now_ns)
     took_s = []
 
@@ -295,3 +296,34 @@ def test_the_correct_twin_passes_every_kind_with_a_failover(tmp_path, monkeypatc
     facts = load(result.directory).history.facts
     assert list(facts["back_to_back"]["proven"]) == ["kill", "partition"]
     assert result.leader_changes >= 1
+
+
+class WithRaft(stores.Led):
+    raft = crosswind.Raft()
+    catch_up_s = 15
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("system", "election_s", "min_s", "max_s"),
+    [(WithRaft, 1, 1, 3), (WithRaft, 9, 9, 10), (WithRaft, 99, 15, 17), (stores.Led, 99, 1, 6)],
+)
+def test_the_fault_of_a_raft_stays_until_it_goes_on_or_has_had_its_time(system, election_s, min_s, max_s):
+    _, history, _ = play(("kill",), cluster=Model(election_s), system=system, time_limit_s=3)
+    fault, *_ = history.faults()
+    assert min_s <= (fault.heal_ns - fault.injected_ns) / 1e9 <= max_s
+
+
+@pytest.mark.parametrize(
+    ("silenced", "cut", "is_left"),
+    [
+        ("a", "", True),
+        ("ab", "", False),
+        ("", "ab ba ac ca", True),
+        ("", "ab ba", False),
+        ("", "ba ca", False),
+        ("a", "bc", False),
+    ],
+)
+def test_a_quorum_is_left_only_by_outages_and_whole_partitions(silenced, cut, is_left):
+    assert leaves_quorum("abc", silenced, list(map(tuple, cut.split()))) is is_left
