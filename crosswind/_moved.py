@@ -202,7 +202,9 @@ MOVED = {
             "harness.hunt._released": """harness.hunt.choice:INCLUDED harness.hunt.choice:WITHOUT_PEERS
                 harness.hunt.choice:NO_EFFECT harness.hunt.choice:BROAD_PER_DEEP harness.hunt.choice:UNTRIED
                 harness.hunt.choice:ASKED harness.hunt.choice:LOADS harness.hunt.choice:FIXED_LOAD_SHARE
-                harness.hunt.choice:PACED_S harness.hunt.choice:ROUNDS harness.hunt.choice:KEYS_WAIT""",
+                harness.hunt.choice:PACED_S harness.hunt.choice:ROUNDS harness.hunt.choice:KEYS_WAIT
+                harness.hunt.planner.scenarios:SCENARIOS_PER_RUN
+                harness.hunt.planner.scenarios:SCENARIOS_PER_RUN_AFTER_FAILURE""",
             "applications.explore._released": "applications.explore.races:RaceExplorer",
             "applications.explore.races.scenario": "applications.explore.races:OrderedScenario",
             "applications.explore.races.source": "applications.explore.races:ATTEMPTS",
@@ -237,6 +239,7 @@ MOVED = {
         for name in names.split()
     },
     "harness.hunt.capacity:CGROUP": "clusters.machine.usage:CGROUP",
+    "harness.hunt.planner.scenarios:scenarios_mix": "harness.hunt.planner.scenarios:default_test_mix",
     "harness.hunt.job:Answer": "harness.hunt.job:JobResult",
     **{f"reports.hunt.summary:{name}": f"reports.hunt.screen:{name}" for name in ("WIDTH", "line", "text")},
     "harness.plugin.live:CLEAR": "harness.status_line:CLEAR",

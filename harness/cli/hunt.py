@@ -173,7 +173,7 @@ def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) ->
     else:
         # Nothing fixes the number of parallel runs, so it adapts to the capacity of this machine.
         capacity = Capacity(MOST_JOBS)
-        max_jobs = capacity.most
+        max_jobs = capacity.max_light
 
     with contextlib.ExitStack() as stack:
         executor, at_a_time = stack.enter_context(on_dask(flags.dask, 1) if flags.dask else threads(max_jobs))
@@ -311,6 +311,6 @@ class _Progress:
                 print(line(outcome), flush=True)
             self._printed_count = len(hunt.outcomes)
         running = "; ".join(str(attempt.mix) for attempt in hunt.running.values())
-        findings = count(len(hunt.findings), "finding")
+        findings = count(len(hunt.broken_rules), "finding")
         status = f"{clock(hunt.spent_s):>6} of {clock(hunt.options.time_s)}  {findings}  {running}"
         self.status.show(words.visible(status))

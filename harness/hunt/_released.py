@@ -1,4 +1,4 @@
-"""Constants that `choice.py` exported in earlier releases. They are kept for compatibility, and no hunt uses them."""
+"""Constants that the planner exported in earlier releases. They are kept for compatibility, and no hunt uses them."""
 
 INCLUDED = 20.0
 WITHOUT_PEERS = 0.3
@@ -11,3 +11,5 @@ FIXED_LOAD_SHARE = 0.2
 PACED_S = 7.0
 ROUNDS = 3
 KEYS_WAIT = 0.25
+SCENARIOS_PER_RUN = 7
+SCENARIOS_PER_RUN_AFTER_FAILURE = 3

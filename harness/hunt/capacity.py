@@ -7,6 +7,9 @@ usage, including all other work, divided by the number of clusters.
 A cluster that starts, or has no faults, looks cheaper than it is. So at first there is at most one cluster for each
 core. Each run with faults that ends without a stall allows one more, and a stall allows fewer.
 When a run ends on a busy machine, no new run takes its place.
+
+The default tests are *light*: their clients keep to a low rate, so they cost about the same all the time. Only the
+measured usage and the stalls limit their number.
 """
 
 from __future__ import annotations
@@ -31,15 +34,22 @@ USUAL_CORES = 0.5
 BUSY_SHARE = 0.9
 # After a run that met a stall, the limit does not rise for so long. That outlasts the runs which met the same stall.
 BACK_OFF_S = 30.0
+# So many light runs may share a core. A Raft with slow timers mostly waits.
+MAX_LIGHT_PER_CORE = 6
 
 
 class Capacity:
-    """Decides how many clusters can run on this machine. most: the upper limit, even if the machine is idle"""
+    """Decides how many clusters can run on this machine.
+
+    most, max_light: the upper limits for usual runs and for light ones, even if the machine is idle
+    """
 
     def __init__(self, most: int, read: Callable[[], Reading] = read_machine) -> None:
         self._read = read
         first_reading = read()
         self.most = max(1, min(most, math.floor(MOST_PER_CORE * first_reading.cores)))
+        self.max_light = max(1, min(most, math.floor(MAX_LIGHT_PER_CORE * first_reading.cores)))
+        self._light_limit = self.max_light
         self._proven_limit = max(1, math.floor(first_reading.cores))
         self._limited_until_s = first_reading.at_s
         # (a reading, the seconds that all clusters had run until then)
@@ -50,7 +60,7 @@ class Capacity:
         self._grown_s = first_reading.at_s
         self._running = 0
 
-    def has_room(self, running: int, *, is_urgent: bool = False) -> bool:
+    def has_room(self, running: int, *, is_urgent: bool = False, is_light: bool = False) -> bool:
         """Return whether another run may start while `running` runs are active. A single run may always start.
 
         is_urgent: the run needs only free memory, and does not wait for idle cores
@@ -63,11 +73,12 @@ class Capacity:
         # The number of clusters may double each time that the newest ones have had SETTLE_S to show their needs.
         if now.at_s - self._grown_s >= SETTLE_S:
             self._growth_limit = 2 * self._peak
-        limit = min(self._growth_limit, self._proven_limit)
+        limit = min(self._growth_limit, self._light_limit if is_light else self._proven_limit)
+        max_running = self.max_light if is_light else self.most
         bytes_per_cluster = max(CLUSTER_BYTES, (self._free_bytes_without_clusters - now.free_bytes) / running)
         # The free memory must suffice for the new cluster and for a spare one.
         has_memory_for_two = now.free_bytes >= 2 * bytes_per_cluster
-        if running >= self.most or not has_memory_for_two:
+        if running >= max_running or not has_memory_for_two:
             return False
         if is_urgent:
             return True
@@ -120,6 +131,13 @@ class Capacity:
         was_at_limit = running + 1 >= self._proven_limit
         if stalled:
             self._proven_limit = max(1, min(self._proven_limit, running))
+            self._light_limit = max(1, min(self._light_limit, running))
             self._limited_until_s = now_s + BACK_OFF_S
-        elif had_faults and was_at_limit and now_s >= self._limited_until_s:
-            self._proven_limit += 1
+        elif now_s >= self._limited_until_s:
+            self._light_limit += 1
+            if had_faults and was_at_limit:
+                self._proven_limit += 1
+
+    def allow_only_one(self) -> None:
+        self.most = 1
+        self.max_light = 1

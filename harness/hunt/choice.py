@@ -12,6 +12,7 @@ from crosswind.harness.hunt.planner.deep import (
 )
 from crosswind.harness.hunt.planner.opening import may_open, partitions_after_slow_start
 from crosswind.harness.hunt.planner.policies import POLICIES, Situation
+from crosswind.harness.hunt.planner.scenarios import due_tests
 from crosswind.harness.hunt.planner.shapes import (
     has_background,
     with_load_variation,
@@ -71,6 +72,12 @@ class Chooser:
         """Note how a run has ended."""
         self._tally.learn(outcome)
 
+    def has_due_test(self, max_s: float) -> bool:
+        """Return whether a default test is next."""
+        if not self._space.tests or not may_open(self._tally):
+            return False
+        return bool(due_tests(self._tally, self._candidates(max_s), max_s))
+
     def choose(self, number: int, most_s: float) -> Mix | None:
         """Choose the workloads, faults and nodes of run `number`. Return None if no run is possible.
 
@@ -81,13 +88,15 @@ class Chooser:
             return None
         mix = self._tally.shallow_bugs.adapted(self._fitted_to_costs(mix, most_s))
         system = self._space.system
-        if not system.has_sql:
+        if not system.has_sql or mix.test:
             return mix
         sql_variations = variations.drawn(mix.seed, system.description.Client.variations)
         return replace(mix, sql_variations=variations.joined(sql_variations))
 
     def _fitted_to_costs(self, mix: Mix, max_s: float) -> Mix:
         """Adapt a run's clients, its length and that of its faults to what earlier runs have measured."""
+        if mix.test:
+            return mix
         costs = self.costs
         if costs.is_slow and not self._space.is_sharded:  # Shards need many open commits.
             mix = replace(mix, concurrency=SLOW_CLIENTS)
@@ -139,6 +148,8 @@ class Chooser:
         for fault, nodes in self._space.alone:
             if self._space.is_optional(nodes) and not holds_five_nodes:
                 continue
+            if fault in self._tally.ruled_out:
+                continue
             needed_s = self.costs.cost_s(fault, nodes) * _TIME_MARGIN + self.costs.extra_start_s(nodes)
             fits = fault == NO_FAULT or needed_s <= max_s
             if fits and workload_scores(self._tally, [fault], nodes):
@@ -147,6 +158,8 @@ class Chooser:
 
     def _varied(self, rng: Random, mix: Mix, max_s: float) -> Mix | None:
         """Give a run its seed and its shapes. Return None if the run is too long."""
+        if self._space.runs_alone(mix.nemeses[0]) and not mix.turns:
+            return mix  # The load rests during a scenario, and the run ends with it.
         if mix.time_limit_s > max_s:
             return None
         tally = self._tally

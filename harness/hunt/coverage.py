@@ -36,10 +36,11 @@ from crosswind.reports.hunt.units import (
     cases_drawn,
     cases_tried,
     points_of,
+    ruled_out,
 )
 
 NOT_DRAWN = "not drawn yet"
-_STEP_NOT_REACHED = "it did not reach one of its steps, which a correct Raft may cause"
+_STEP_NOT_REACHED = "it did not reach one of its steps"
 _UNJUDGED = {
     "unknown": "unknown",
     "vacuous": "vacuous",
@@ -78,8 +79,12 @@ def _enter_choices(
     for case in tried_cases:
         account.tried(unit, case)
 
+    impossible_cases = ruled_out(outcomes)
     for case in all_cases:
         if case in tried_cases:
+            continue
+        if case in impossible_cases:
+            account.leave_out(unit, case, f"ruled out: {impossible_cases[case]}", Effect.NONE)
             continue
         endings = {outcome.ending for outcome in outcomes if case in cases_drawn(outcome)[unit]}
         reason = space.why_not(case) or _why_untried(space, unit, case, endings, outcomes)
@@ -163,10 +168,14 @@ def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outco
 
     tried_count = 0
     possible_count = 0
+    impossible_count = 0
     # {the parts with which the system could not run, such as "bank with nodes=1": how many combinations have them}
     dropped_counts = Counter[str]()
+    impossible_faults = ruled_out(outcomes)
     for workload, (fault, nodes) in product(space.workloads, space.alone):
-        if (workload, fault, nodes) in tried_combinations:
+        if fault in impossible_faults:
+            impossible_count += 1
+        elif (workload, fault, nodes) in tried_combinations:
             tried_count += 1
             possible_count += 1
         elif dropped_parts := space.why_dropped(Mix(workload, (fault,), nodes)):
@@ -178,6 +187,8 @@ def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outco
         account.sampled(
             COMBINATIONS, "workload, fault and nodes", tried_count, possible_count, "a longer hunt tries more"
         )
+    if impossible_count:
+        account.leave_out(COMBINATIONS, "scenarios", "ruled out", Effect.NONE, size=impossible_count)
     for dropped_parts, count in dropped_counts.items():
         account.leave_out(COMBINATIONS, dropped_parts, space.left_out[dropped_parts], size=count)
 
@@ -243,6 +254,8 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
         culprit = "+".join(outcome.culprits) or mix.workload
         if outcome.is_judged:
             account.tried(RUNS, case)
+        elif outcome.ending == "skipped":
+            account.leave_out(RUNS, case, "its scenario is ruled out", Effect.NONE)
         elif outcome.blocks_pass and not broke:
             account.leave_out(RUNS, case, outcome.why, Effect.UNKNOWN)
         elif outcome.doubted:

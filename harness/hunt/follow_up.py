@@ -100,6 +100,11 @@ def follow_up(
         )
 
     finished_runs = [outcome for outcome in case.follow_ups if outcome.ending != "cut"]
+    if plan.ends_with_proof and faults:
+        # One scenario cannot be shrunk, and needs a new cluster each time.
+        repeat = Attempt(number, mix, "repeat", case.first.attempt.number, about=failure_of(case.first).key)
+        return repeat if len(finished_runs) < REPEATS else None
+
     shrinks = [outcome for outcome in finished_runs if outcome.attempt.purpose == "shrink"]
     if _may_shrink(case, finished_runs, shrinks):
         # Take the first simpler version that is new. The failing run itself counts as tried. A version is also skipped
@@ -209,6 +214,8 @@ def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
         back_to_back=mix.takes_turns and bool(steps),
         turns=(),
         stretch=1.0,
+        test="",
+        not_given=(),
     )
     # Take the final length from the plan, which may need more time than `length_s`.
     return structs.replace(fitted(shorter), time_limit_s=plan_of(options, fitted(shorter)).length_s)

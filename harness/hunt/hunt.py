@@ -4,8 +4,9 @@ The hunt divides its time between new runs and runs that repeat or shrink its fi
 failure that a busy machine may have caused, while no other cluster runs.
 
 A run's `ending` is "yes" (passed), "no" (failed), "unknown", "vacuous", "excluded" (it hit a known finding), "dropped"
-(the system could not run this configuration) or "cut" (its time ran out). `reached` is the last phase that it entered:
-"start", "rehearsal" or "load". `attempt.of` is the number of the run that a follow-up is about, and otherwise None.
+(the system could not run this configuration), "skipped" (it rules the run's scenario out) or "cut" (its time ran out).
+`reached` is the last phase that it entered: "start", "rehearsal" or "load". `attempt.of` is the number of the run that
+a follow-up is about, and otherwise None.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ from crosswind.harness.hunt.stalls import (
 )
 from crosswind.harness.planning.network import HOSTS
 from crosswind.nemesis.disk.crash_points.tally import merged
+from crosswind.reports.hunt.by_rule import BrokenRule, by_rule
 from crosswind.reports.hunt.groups import Case, grouped
 from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Journal, Mix, Options, Outcome
 from crosswind.reports.hunt.names import slug
@@ -124,6 +126,10 @@ class Hunt:
         return self._clock() - self._began_s
 
     @property
+    def broken_rules(self) -> list[BrokenRule]:
+        return by_rule(self.findings, self.outcomes)
+
+    @property
     def has_started(self) -> bool:
         """Return whether the system has served requests, or has failed in a way that counts as a finding.
 
@@ -145,7 +151,9 @@ class Hunt:
         """Return the job for the next run and count it as running, or return None if no run should start now."""
         # Once the search is over, its active runs must not use up the time that a repeat of the finding needs.
         is_urgent = self._has_found and not self._is_following_up
-        if self._capacity is not None and not self._capacity.has_room(len(self.running), is_urgent=is_urgent):
+        if self._capacity is not None and not self._capacity.has_room(
+            len(self.running), is_urgent=is_urgent, is_light=self._has_due_test
+        ):
             return None
         # A recheck must have the machine to itself.
         recheck_attempt = self._recheck()
@@ -193,6 +201,7 @@ class Hunt:
             ending_s=ending_s + attempt.mix.quiet_s,
             restart_s=self._chooser.costs.restart_s,
             overtime_s=min(JUDGED_WITHIN_S, self._left_s - within_s + self._overtime_s),
+            stall_allowance_s=self._stall_allowance_s,
         )
 
     def _with_alternative(self, job: Job) -> Job:
@@ -267,7 +276,7 @@ class Hunt:
         ):
             return False
         # Past its time limit, the hunt still waits for as long as a job may take to be interrupted and judged.
-        if self.spent_s < self.options.time_s + self._overtime_s + 3 * GRACE_S:
+        if self.spent_s < self.options.time_s + self._stall_allowance_s + self._overtime_s + 3 * GRACE_S:
             return True
 
         # Every job has ended by now, unless its worker is lost.
@@ -330,14 +339,27 @@ class Hunt:
     @property
     def _may_be_confirmed(self) -> bool:
         """Return whether an active run may still confirm a finding that was seen once, and had no time for a repeat."""
+        single_findings = [rule.main for rule in self.broken_rules if not rule.other_names]
         is_unconfirmed = any(
-            len(finding.cases) == 1 and not finding.cases[0].follow_ups for finding in self.findings
+            len(finding.cases) == 1 and not finding.cases[0].follow_ups for finding in single_findings
         )
         return is_unconfirmed and bool(self.running)
 
     @property
     def _left_s(self) -> float:
         return self.options.time_s - GRACE_S - self.spent_s
+
+    @property
+    def _has_due_test(self) -> bool:
+        return not self._has_found and self._chooser.has_due_test(self._left_s - self._overhead_s)
+
+    @property
+    def _stall_allowance_s(self) -> float:
+        """Return how long a run of a Raft may outlast the time limit.
+
+        A Raft that is stuck fails only after `catch_up_s`. It gets that time under a fault, and again after the faults.
+        """
+        return 2 * self._space.system.stall_limit_s
 
     @property
     def _overtime_s(self) -> float:
@@ -361,7 +383,10 @@ class Hunt:
         if self._chooser.costs.is_slow:
             return [self._chooser.costs.slow_overhead_s]
         passed_runs = (outcome for outcome in self.outcomes if outcome.ending == "yes")
-        overheads_s = (max(0.0, outcome.took_s - _planned_s(outcome.attempt.mix)) for outcome in passed_runs)
+        overheads_s = (
+            max(0.0, outcome.took_s + outcome.unused_s - _planned_s(outcome.attempt.mix))
+            for outcome in passed_runs
+        )
         return sorted(overheads_s) or [0.0]
 
     @property
@@ -466,7 +491,9 @@ class Hunt:
         """Allow fewer clusters after a stall, and only one if a cluster starts alone but not beside others."""
         if self._capacity is None:
             return
-        self._capacity.note_end(len(self.running), stalled=outcome.stall_s > 0, had_faults=outcome.faults > 0)
+        # A default test has a light load, so it does not show how many of the later runs the machine holds.
+        had_full_load = outcome.faults > 0 and not outcome.attempt.mix.test
+        self._capacity.note_end(len(self.running), stalled=outcome.stall_s > 0, had_faults=had_full_load)
         # If this run is a recheck, find the original run that it repeats.
         original = next(
             (earlier for earlier in self.outcomes if earlier.attempt.number == outcome.attempt.rechecks), None
@@ -475,7 +502,7 @@ class Hunt:
         failed_beside_others = original is not None and original.reached == "start" and not original.stall_s
         started_alone = outcome.reached != "start"
         if failed_beside_others and started_alone:
-            self._capacity.most = 1
+            self._capacity.allow_only_one()
             self._notes = [DISTURBED]
 
     def _recheck(self) -> Attempt | None:
@@ -497,7 +524,8 @@ class Hunt:
     def _follow_up(self) -> Attempt | None:
         """Return a run for the most urgent finding, if there is time for it."""
         # With --all, follow-ups wait until the first runs are done, since those find the most.
-        is_beginning = self._last_number < FIRST_RUNS and self.spent_s < FIRST_SHARE * self.options.time_s
+        has_first_runs_left = self._last_number < FIRST_RUNS or self._has_due_test
+        is_beginning = has_first_runs_left and self.spent_s < FIRST_SHARE * self.options.time_s
         if self.options.all and is_beginning:
             return None
 
@@ -514,8 +542,10 @@ class Hunt:
 
         # Each finding is followed up through its first case, in one run at a time.
         being_followed_up = {attempt.of for attempt in self.running.values()}
-        first_cases = [finding.cases[0] for finding in self.findings]
+        first_cases = [rule.main.cases[0] for rule in self.broken_rules]
         idle_cases = [case for case in first_cases if case.first.attempt.number not in being_followed_up]
+        # A run of one scenario has the same repeats for all its findings, so only the first one asks for them.
+        idle_cases = [case for case in idle_cases if not self._shares_repeats(case, first_cases)]
         for case in sorted(idle_cases, key=_priority):
             other_cases = [other for finding in self.findings for other in finding.cases if other is not case]
             attempt = follow_up(self.options, case, self._last_number + 1, other_cases, max_s)
@@ -534,6 +564,11 @@ class Hunt:
             is_within_share = follow_ups_s + cost_s <= share * (total_s + cost_s)
             return attempt if is_within_share else None
         return None
+
+    def _shares_repeats(self, case: Case, cases: Sequence[Case]) -> bool:
+        faults = case.first.attempt.mix.nemeses
+        first_alike = next(other for other in cases if other.first.attempt.mix.nemeses == faults)
+        return first_alike is not case and self._space.runs_alone(faults[0])
 
     def _learn(self, outcome: Outcome) -> None:
         self.outcomes.append(outcome)

@@ -45,6 +45,7 @@ class Job(Struct, frozen=True):
     among_hosts: start the process directly in the clients' network namespace, so the run needs no second process
     ending_s, restart_s, unsettled_ending_s, min_load_s: see `TimeBudget`
     overtime_s: how long the run may take to stop and be judged, once `within_s` has passed
+    stall_allowance_s: the run plans to end within `within_s`, but is interrupted only so much later
     after_slow_start: the job to do instead, on the same cluster, if that starts slowly
     began_s: when the job began, on the clock of the machine that carries it out
     """
@@ -64,6 +65,7 @@ class Job(Struct, frozen=True):
     began_s: float | None = None
     unsettled_ending_s: float = 0.0
     min_load_s: float = 0.0
+    stall_allowance_s: float = 0.0
 
 
 class JobResult(Struct, frozen=True):
@@ -106,7 +108,7 @@ def carry_out(job: Job) -> JobResult:
             waiting_for(f"run {job.attempt.number} to end"),
             passing_sigquit_to(process.pid),
         ):
-            in_time = _wait(process, began_s + job.within_s)
+            in_time = _wait(process, began_s + job.within_s + job.stall_allowance_s)
             is_stuck = False
             if not in_time:
                 # A run that is out of time gets Ctrl-C. It is stuck if it has to be terminated after that.

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -23,12 +23,14 @@ from crosswind.checkers import OF_RAFT
 from crosswind.checkers.raft.messages.verdicts import mapping_of
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.coverage import unexpected_errors
+from crosswind.checkers.runs.deletes import why_no_deletes
 from crosswind.checkers.runs.leftovers import possible_leftovers
 from crosswind.checkers.runs.maintained import background_actions
 from crosswind.checkers.runs.pairs import made_pairs
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError, ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
+from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import LeftoversError, PlanError, RehearsalError, SharedDataError
 from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.hunt.follow_up import AGAIN, folded, steps_of, write_again
@@ -45,7 +47,7 @@ from crosswind.harness.run import UnsavedViolationError, again, only_time_undeci
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports import words
 from crosswind.reports.hunt.failures import failures_in
-from crosswind.reports.hunt.journal import Failure, Outcome
+from crosswind.reports.hunt.journal import Outcome
 from crosswind.reports.hunt.names import LOST_WRITE, NO_FAULT, Name, harms, is_excluded
 from crosswind.reports.page.html import render
 from crosswind.reports.stored.record import LATEST, RecordError, Run, RunDirectory, load
@@ -115,7 +117,7 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     except RecordError as read_error:
         outcome = Outcome(attempt, "unknown", error_message or str(read_error), "start")
     outcome.why = words.without_middle(words.visible(outcome.why), _MAX_QUOTED_CHARACTERS)
-    if run is None or outcome.ending in ("yes", "excluded"):
+    if run is None or outcome.ending in ("yes", "excluded", "skipped"):
         tell(outcome)
         return JobResult(outcome)
     return _with_archive(job, plan, run, outcome, scratch, tell)
@@ -129,6 +131,9 @@ def _with_archive(
     # the longest one covers them all. If that is empty, the run's whole schedule is used.
     schedules = [failure.schedule for failure in (*outcome.new_failures, *outcome.suspects)]
     schedule = max(schedules, key=len, default=[]) or run.meta["schedule"]
+    if plan.ends_with_proof:
+        schedule = []  # The name of a scenario repeats it.
+        run.meta["command"] = pasteable(plan_of(job.options, job.attempt.mix).command)
     if schedule:
         run.meta["command"] = job.command
     outcome.command = run.meta["command"]
@@ -215,8 +220,6 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
 
     failures = [folded(failure, attempt) for failure in failures_in(run, measured, findings)]
     if failures:
-        proven_steps = {fault.step for fault in run.history.faults() if fault.took_effect}
-        forget_hidden_scenarios(outcome, failures, metadata, proven_steps)
         suspects = [
             failure
             for failure in failures
@@ -230,8 +233,17 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
             0 <= node_exit["code"] < _BY_SIGNAL for node_exit in metadata["exits"]
         ):
             outcome.why = error_message
-        return outcome
+    else:
+        _record_ending(outcome, job, run, error_message, error)
+    return outcome
 
+
+def _record_ending(
+    outcome: Outcome, job: Job, run: Run, error_message: str, error: BaseException | None
+) -> None:
+    """Store in the outcome how a run without a failure has ended, and why."""
+    attempt = job.attempt
+    metadata = run.history.facts
     outcome.broke = _has_broken(run, outcome, error)
     outcome.blocks_pass = _has_unreadable_data(run) or (outcome.broke and isinstance(error, AssertionError))
     if outcome.reached != "load" or (outcome.broke and attempt.mix.nemeses == CALM):
@@ -246,6 +258,14 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
     elif isinstance(error, KeyboardInterrupt) and run.validity is Validity.UNKNOWN:
         activities = (activity for phase, activity in _ACTIVITIES.items() if phase in metadata["phases"])
         outcome.why = f"its time was up {next(activities, 'during the load')}"
+        if job.stall_allowance_s and "recovered" not in metadata["phases"]:
+            outcome.why = (
+                f"it may be stuck: it had not recovered {job.stall_allowance_s:g} s after the time limit"
+            )
+            outcome.blocks_pass = True
+    elif error is None and (reason := _why_ruled_out(outcome, run)):
+        outcome.ending = "skipped"
+        outcome.why = reason
     elif run.validity is not Validity.YES:
         reasons = (verdict.summary for verdict in run.verdicts or () if verdict.valid is run.validity)
         outcome.why = error_message or words.readable(next(reasons, "the run was not judged"))
@@ -255,7 +275,6 @@ def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None
         # The checkers found nothing, but a run that an error has ended must not pass.
         outcome.ending = "unknown"
         outcome.why = error_message
-    return outcome
 
 
 def _fault_names(outcome: Outcome, metadata: RunFacts) -> list[tuple[str, str]]:
@@ -285,43 +304,20 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
     outcome.pairs = tuple(name for name, is_proven in pairs if is_proven)
     outcome.unproven_pairs = tuple(name for name, _ in pairs if name not in outcome.pairs)
 
-    deletes = metadata.get("deletes", {})
-    outcome.deletes = {workload: details.get("why_not", "") for workload, details in deletes.items()}
+    outcome.deletes = why_no_deletes(run.history)
     outcome.actions = background_actions(run.history)
     outcome.points = metadata.get("crash_points", [])
     progress = (verdict.evidence for verdict in run.verdicts or () if verdict.checker == "progress")
     outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
 
 
-def forget_hidden_scenarios(
-    outcome: Outcome, failures: Sequence[Failure], metadata: RunFacts, proven_steps: set[int] | None = None
-) -> None:
-    """Take the scenarios that came after a run's first failure for untried, so that they get a healthy cluster.
-
-    After one violation of Raft's rules, the logs may be broken, and a second bug cannot be told from its consequences.
-
-    proven_steps: the numbers of the schedule's steps that took effect; None if all did
-    """
-    earlier_steps = min((failure.schedule for failure in failures), key=len)
-    earlier_faults = {step["nemesis"] for step in earlier_steps}
-    proven_faults = {
-        step["nemesis"] for step in earlier_steps if proven_steps is None or step["number"] in proven_steps
-    }
-    history_names = dict(_fault_names(outcome, metadata))
-    scenarios = {name for name, does in metadata.get("declared", {}).items() if does.get("is_scenario")}
-
-    def is_hidden(fault: str) -> bool:
-        return history_names[fault] in scenarios - earlier_faults
-
-    # A scenario may have missed a step before the failure, and reached it only in a later turn.
-    proven_too_late = [
-        fault for fault in outcome.effective if history_names[fault] in scenarios - proven_faults
-    ]
-    unproven = dict.fromkeys([*outcome.unproven, *proven_too_late])
-    outcome.effective = tuple(fault for fault in outcome.effective if fault not in proven_too_late)
-    outcome.unproven = tuple(fault for fault in unproven if not is_hidden(fault))
-    if proven_too_late and not outcome.effective:
-        outcome.faults = 0  # Otherwise `faults_tried` would credit a run's only fault.
+def _why_ruled_out(outcome: Outcome, run: Run) -> str:
+    """Return why the system's design makes the only scenario of a run impossible, or "" if nothing shows that."""
+    faults = list(run.history.faults())
+    is_only_fault = len(faults) == 1 and not outcome.attempt.mix.takes_turns
+    if not is_only_fault or run.validity is Validity.UNKNOWN:
+        return ""
+    return str(faults[0].evidence.get("ruled_out", ""))
 
 
 def _client_warnings(run: Run) -> dict[str, str]:

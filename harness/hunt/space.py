@@ -17,6 +17,7 @@ from crosswind.harness.adapters.system import UserSystem
 from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning import machines
+from crosswind.harness.planning.default_tests import default_tests
 from crosswind.harness.planning.faults import load_user_faults
 from crosswind.harness.planning.network import HOSTS, PROXIES
 from crosswind.harness.planning.plan import Plan, subject
@@ -68,10 +69,27 @@ def plan_of(options: Options, mix: Mix, **more: Any) -> Plan:
     if options.consistency and not TRANSACTIONAL.isdisjoint(mix.workloads):
         more["consistency"] = ",".join(options.consistency)
     more |= asdict(mix) | {"may_skip": mix.takes_turns}
+    del more["test"]
+    more |= dict.fromkeys(more.pop("not_given"))
     if more.pop("runs_to_end"):
         more["fail_fast"] = False
     return Plan(
         system=options.system, checks=options.checks, network=options.network, ssh=options.ssh, **more
+    )
+
+
+def _mix_of_test(name: str, plan: Plan) -> Mix:
+    return Mix(
+        plan.workload,
+        plan.nemeses,
+        plan.nodes,
+        plan.seed,
+        time_limit_s=plan.time_limit_s if plan.has_time_limit else plan.length_s,
+        rate=plan.rate,
+        concurrency=plan.concurrency,
+        back_to_back=plan.back_to_back,
+        test=name,
+        not_given=plan.not_given,
     )
 
 
@@ -196,6 +214,33 @@ class Space:
             if declared(nemesis).is_scenario
         }
 
+    def runs_alone(self, fault: str) -> bool:
+        """Return whether a fault is a single scenario, which shares its cluster with no other fault."""
+        return fault in self.scenarios and not self.scenarios[fault].mixes
+
+    @cached_property
+    def tests(self) -> list[Mix]:
+        """Return the default tests of a class with `raft` that the options allow, and one for each other scenario.
+
+        The hunt's own first run stands for the test without faults. It is as long, and has more clients.
+        """
+        if not self.system.declares_raft:
+            return []
+        options = self.options
+        usual_workloads = dict(self.system.usual_runs(options.workloads, (), self.nodes[0]))
+        workloads = [name for name in usual_workloads if name in self.workloads] or self.workloads[:1]
+        defaults = default_tests(options.system, options.seed, workloads=workloads, network=options.network)
+        tests = [
+            _mix_of_test(test.name, test.plan)
+            for test in defaults.tests
+            if test.plan.nemeses != CALM and (test.plan.nemeses[0], test.plan.nodes) in self.alone
+        ]
+        for fault, nodes in self.alone:
+            if self.runs_alone(fault) and all(test.nemeses != (fault,) for test in tests):
+                mix = Mix(workloads[0], (fault,), nodes, options.seed, not_given=("time_limit_s", "rate"))
+                tests.append(_mix_of_test(name_of(fault), plan_of(options, mix)))
+        return tests
+
     @cached_property
     def pairs(self) -> dict[int, list[Pair]]:
         """Return {node count: every variant of every pair of faults that the hunt may try}."""
@@ -214,7 +259,9 @@ class Space:
         if ALL_PAIRS not in self.unwanted_pairs:
             # A fault that the user has named only within a pair joins no other pair.
             named_only_in_pairs = set(self._requested_faults) - set(self.options.nemeses)
-            faults = [fault for fault in plans if fault not in named_only_in_pairs]
+            faults = [
+                fault for fault in plans if fault not in named_only_in_pairs and not self.runs_alone(fault)
+            ]
             pairs += [
                 Pair(first, second, when) for first, second, when in product(faults, faults, (DURING, AFTER))
             ]

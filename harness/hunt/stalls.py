@@ -122,10 +122,15 @@ def confirm_suspects(outcome: Outcome, found_symptoms: Collection[str]) -> None:
 def recheck(options: Options, doubted: Outcome, number: int) -> Attempt:
     """Return an attempt that repeats the run `doubted`, which may have failed because of the machine."""
     original = doubted.attempt
+    if plan_of(options, original.mix).ends_with_proof:
+        return Attempt(number, original.mix, rechecks=original.number)
     if doubted.reached == "start" and original.schedule is None and original.mix.nemeses != CALM:
         # Only the start is in doubt. A short load makes sure that the hunt has time for this run.
         mix = structs.replace(
-            original.mix.without(MANY_KEYS, QUIET_TIME), time_limit_s=SHORTEST_RUN_S, back_to_back=True
+            original.mix.without(MANY_KEYS, QUIET_TIME),
+            time_limit_s=SHORTEST_RUN_S,
+            back_to_back=True,
+            not_given=(),
         )
         return Attempt(number, mix, rechecks=original.number)
     if doubted.suspect is None or not doubted.suspect.schedule:

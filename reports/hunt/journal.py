@@ -18,8 +18,8 @@ HUNTS = Path("reports/hunts")
 FILE = "hunt.jsonl"
 
 # Besides a run's verdicts: its finding is "excluded"; it was "dropped", since the system cannot run the
-# combination; or it was "cut" short by the end of the hunt.
-Ending = Literal["yes", "no", "unknown", "vacuous", "excluded", "dropped", "cut"]
+# combination; it was "cut" short by the end of the hunt; or it was "skipped", since the system rules its scenario out.
+Ending = Literal["yes", "no", "unknown", "vacuous", "excluded", "dropped", "cut", "skipped"]
 Purpose = Literal["search", "repeat", "shrink"]
 
 # {a shape of a run: the field of Mix that gives it}
@@ -64,6 +64,8 @@ class Mix(Struct, frozen=True):
     """The settings that a hunt has chosen for one run. Each setting becomes a field of the run's plan.
 
     runs_to_end: whether the run goes on after a violation. It overrides the plan's `fail_fast`
+    test:        the name of the default test that the run is, if it is one
+    not_given:   the settings that the run chooses itself. Their values here are only estimates
     """
 
     workload: str
@@ -83,6 +85,8 @@ class Mix(Struct, frozen=True):
     background_maintenance: bool = False
     stale_reads: bool = False
     runs_to_end: bool = False
+    test: str = ""
+    not_given: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         nodes = f"{self.nodes} node{('s' if self.nodes > 1 else '')}"
@@ -338,6 +342,12 @@ class Outcome(Struct, tag="run", omit_defaults=True):
         A run that hit a known finding does not count, since it ended early and may have missed other bugs.
         """
         return self.ending in ("yes", "no")
+
+    @property
+    def unused_s(self) -> float:
+        """Return how much shorter than its estimate the load was, if the run has chosen its own length."""
+        mix = self.attempt.mix
+        return mix.time_limit_s - self.times.load_s if self.times and "time_limit_s" in mix.not_given else 0.0
 
     @property
     def faults_tried(self) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from crosswind.checkers.runs.stale_reads import TOO_OLD
 from crosswind.checkers.words import count
 from crosswind.reports import words
+from crosswind.reports.hunt.by_rule import BrokenRule
 from crosswind.reports.hunt.groups import Group, failure_of
 from crosswind.reports.hunt.journal import Outcome
 from crosswind.reports.hunt.names import NO_FAULT, STALE_SYMPTOMS, Name
@@ -77,7 +78,7 @@ def text(summary: Summary) -> str:
 
 def _layouts(summary: Summary) -> Iterator[_Layout]:
     """Yield ever shorter layouts. The gaps qualify a pass, but matter little beside a finding."""
-    finding_count = len(summary.findings)
+    finding_count = len(summary.broken_rules)
     if not finding_count:
         for gaps in range(max(len(summary.gaps), _GAPS_TOLD), 0, -1):
             yield _Layout(0, 0, gaps, has_coverage=True)
@@ -86,7 +87,9 @@ def _layouts(summary: Summary) -> Iterator[_Layout]:
     yield _Layout(finding_count, 0, 0, has_coverage=True)
     for in_full in range(finding_count, 0, -1):
         yield _Layout(in_full, finding_count, 0, has_coverage=False)
-    for in_brief in range(finding_count - 1, -1, -1):
+    # Each broken rule of Raft may be another bug, so it is described even if the screen overflows.
+    min_in_brief = sum(rule.is_of_raft for rule in summary.broken_rules[1:])
+    for in_brief in range(finding_count - 1, min_in_brief - 1, -1):
         yield _Layout(1, in_brief, 0, has_coverage=False, doubts=1)
 
 
@@ -98,13 +101,15 @@ def _lines(summary: Summary, layout: _Layout) -> list[str]:
     for blocker in summary.blockers:
         lines += _field("because", blocker)
 
-    for finding in summary.findings[: layout.in_full]:
-        lines += ["", *_finding_lines(finding, directory)]
-    further_findings = summary.findings[layout.in_full :]
-    for finding in further_findings[: layout.in_brief]:
-        lines += ["", *_brief_lines(finding)]
+    for rule in summary.broken_rules[: layout.in_full]:
+        lines += ["", *_finding_lines(rule, directory)]
+    further_rules = summary.broken_rules[layout.in_full :]
+    for rule in further_rules[: layout.in_brief]:
+        lines += ["", *_brief_lines(rule)]
     lines.append("")
-    names = ", ".join(str(finding.name) for finding in further_findings[layout.in_brief :])
+    names = ", ".join(
+        str(finding.name) for rule in further_rules[layout.in_brief :] for finding in rule.findings
+    )
     lines += _field("also found", names, max_lines=None)
 
     lines += _field("runs", summary.endings) + _field("in all", summary.totals)
@@ -120,18 +125,34 @@ def _lines(summary: Summary, layout: _Layout) -> list[str]:
     return [*lines, f"page:       {directory}/report.html"]
 
 
-def _brief_lines(finding: Group) -> list[str]:
-    failure = failure_of(finding.cases[0].shown)
-    return [str(finding.name), *_field("  what", failure.headline), *_field("  nodes", answers(failure))]
+def _brief_lines(rule: BrokenRule) -> list[str]:
+    run = rule.main.cases[0].shown
+    failure = failure_of(run)
+    lines = [str(rule.main.name)]
+    if rule.is_of_raft:
+        lines += _field("  rule", failure.rule)
+    lines += _field("  what", failure.headline)
+    lines += _field("  nodes", answers(failure))
+    lines += _test_lines(rule)
+    if rule.tests and run.command:
+        lines.append(f"  again:    {run.command}")
+    return lines
 
 
-def _finding_lines(finding: Group, directory: str) -> list[str]:
+def _test_lines(rule: BrokenRule) -> list[str]:
+    """List the tests that broke a rule, and the further names that --known needs for them."""
+    lines = _field("  tests", ", ".join(rule.tests))
+    return lines + _field("  also as", ", ".join(rule.other_names), max_lines=None)
+
+
+def _finding_lines(rule: BrokenRule, directory: str) -> list[str]:
     """Return a finding's name, its details, and the lines that lead to its runs in the hunt's directory."""
+    finding = rule.main
     run = finding.cases[0].shown
     failure = failure_of(run)
     name = finding.name
     lines = [str(name)]
-    if failure.proof:
+    if failure.proof or rule.is_of_raft:
         lines += _field("  rule", failure.rule)
     lines += _field("  what", failure.headline)
     lines += [f"    {step}" for step in failure.proof]
@@ -144,6 +165,7 @@ def _finding_lines(finding: Group, directory: str) -> list[str]:
     for statement in failure.sql[:DOUBTS_TOLD]:
         lines += _field("  SQL", statement)
     lines += _field("  seen", frequency(finding))
+    lines += _test_lines(rule)
     lines += _runs_of(finding, directory)
 
     if run.reached == "start":
@@ -169,6 +191,7 @@ def _coverage_lines(summary: Summary) -> list[str]:
         tried_cases = [entry.case for entry in summary.entries(unit) if entry.tried]
         counts = [f"{case.removeprefix('nodes=')} ({summary.tries[unit, case]})" for case in tried_cases]
         lines += _field(label, ", ".join(counts))
+    lines += _field("ruled out", ", ".join(summary.ruled_out))
     if summary.entries(PAIRS):
         lines += _field("pairs", f"{summary.account.count(PAIRS)} tried")
     if summary.points:

@@ -15,6 +15,7 @@ from crosswind.checkers.words import count, listed
 from crosswind.nemesis.pairs import DURING, OTHERS, SAME
 from crosswind.reports import points, words
 from crosswind.reports.account import Account, Effect, Entry
+from crosswind.reports.hunt.by_rule import BrokenRule, by_rule
 from crosswind.reports.hunt.groups import Group, failure_of, grouped
 from crosswind.reports.hunt.journal import Failure, Options, Outcome
 from crosswind.reports.hunt.names import NO_FAULT
@@ -29,6 +30,7 @@ from crosswind.reports.hunt.units import (
     WORKLOADS,
     cases_tried,
     points_of,
+    ruled_out,
 )
 from crosswind.reports.page.template import page_of
 
@@ -40,6 +42,7 @@ ENDINGS = {
     "excluded": "excluded",
     "dropped": "dropped",
     "cut": "cut short",
+    "skipped": "skipped",
 }
 # A hunt has ended early, or late, at these multiples of its time limit.
 EARLY = 0.75
@@ -75,8 +78,17 @@ class Summary:
     warnings: Sequence[str] = ()
 
     @cached_property
+    def broken_rules(self) -> list[BrokenRule]:
+        return by_rule(grouped(self.outcomes), self.outcomes)
+
+    @cached_property
     def findings(self) -> list[Group]:
-        return grouped(self.outcomes)
+        """Return a finding for each name, as --known and the files for CI need them."""
+        return [finding for rule in self.broken_rules for finding in rule.findings]
+
+    @cached_property
+    def ruled_out(self) -> dict[str, str]:
+        return ruled_out(self.outcomes)
 
     @cached_property
     def conclusion(self) -> tuple[Validity, str]:
@@ -89,7 +101,7 @@ class Summary:
         extent = f"{account.count(FAULTS)} and {account.count(WORKLOADS)}"
         validity = account.validity(WORKLOADS if self.options.nemeses == (NO_FAULT,) else FAULTS)
         if self.findings:
-            return Validity.NO, f"{count(len(self.findings), 'finding')} in {runs}, which tried {extent}"
+            return Validity.NO, f"{count(len(self.broken_rules), 'finding')} in {runs}, which tried {extent}"
         if not self.complete:
             return Validity.UNKNOWN, f"Nothing found so far in {extent}"
         # Some runs without a verdict prevent a pass, for example one whose workload broke (harness/hunt/coverage.py).
@@ -116,7 +128,7 @@ class Summary:
 
     @property
     def _is_small_part(self) -> bool:
-        possible_faults = set(self.offered["faults"]) - {NO_FAULT}
+        possible_faults = set(self.offered["faults"]) - {NO_FAULT, *self.ruled_out}
         return self.account.count(FAULTS).tried < SMALL_PART * len(possible_faults)
 
     @property

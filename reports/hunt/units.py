@@ -51,3 +51,12 @@ def points_of(outcomes: Sequence[Outcome]) -> list[dict[str, Any]]:
     return merged(
         row if outcome.is_judged else row | {"tried": {}} for outcome in outcomes for row in outcome.points
     )
+
+
+def ruled_out(outcomes: Sequence[Outcome]) -> dict[str, str]:
+    """Return {scenario: why the system's design makes it impossible}, unless another run has reached it."""
+    tried_faults = {fault for outcome in outcomes for fault in outcome.faults_tried}
+    reasons = {
+        outcome.attempt.mix.nemeses[0]: outcome.why for outcome in outcomes if outcome.ending == "skipped"
+    }
+    return {fault: reason for fault, reason in reasons.items() if fault not in tried_faults}

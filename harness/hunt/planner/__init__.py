@@ -1,8 +1,9 @@
 """Plans the runs of a hunt. Nothing here starts a process or reads a clock.
 
 tally.py and costs.py hold all state: what the runs have tried, and how long they took. policies.py is the ordered table
-that decides which type of run comes next. opening.py, broad.py, pairs.py and deep.py each build one type, with the
-help of weights.py, workloads.py and shapes.py. shallow.py keeps a bug that needs no fault from ending every run.
+that decides which type of run comes next. scenarios.py, opening.py, broad.py, pairs.py and deep.py each build one type,
+with the help of weights.py, workloads.py and shapes.py. shallow.py keeps a bug that needs no fault from ending every
+run.
 
 The terms of this package:
 

@@ -62,7 +62,7 @@ class Costs:
             self._timed_runs.append((outcome, outcome.times))
         if not is_drawn or outcome.reached != "load" or outcome.failure:
             return
-        self._overheads_s.append(outcome.took_s - mix.time_limit_s - mix.quiet_s)
+        self._overheads_s.append(outcome.took_s + outcome.unused_s - mix.time_limit_s - mix.quiet_s)
 
         # Measure how long a plain outage takes, with its failover and its recovery.
         # The opening run of a quick system has too few partitions for that.

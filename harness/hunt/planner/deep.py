@@ -12,6 +12,7 @@ from crosswind.harness.hunt.planner.costs import (
     USUAL_S,
     floor_to_tenths,
 )
+from crosswind.harness.hunt.planner.scenarios import scenario_mix
 from crosswind.harness.hunt.planner.tally import (
     CRASH_POINT,
     Candidate,
@@ -55,6 +56,8 @@ def deep_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: 
     fault, nodes = best_with_jitter(rng, scores)
     if fault == NO_FAULT:
         return fault_free_mix(tally, rng, nodes)
+    if tally.space.runs_alone(fault):
+        return scenario_mix(tally, rng, fault)
 
     at_points = family_of(fault) == CRASH_POINT
     min_length_s = tally.space.alone[fault, nodes].length_s

@@ -1,4 +1,7 @@
-"""The ordered table of policies that decides which type of run comes next. The first policy that gives a run wins."""
+"""The ordered table of policies that decides which type of run comes next. The first policy that gives a run wins.
+
+A new type of run needs a `Builder`, and a row in `POLICIES`. `max_s` is the time left, and a usual run takes 10 s.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ from crosswind.harness.hunt.planner.opening import (
     restart_mix,
 )
 from crosswind.harness.hunt.planner.pairs import pairs_mix
-from crosswind.harness.hunt.planner.scenarios import scenarios_mix
+from crosswind.harness.hunt.planner.scenarios import default_test_mix
 from crosswind.harness.hunt.planner.shapes import (
     keys_are_due,
 )
@@ -83,21 +86,30 @@ def _always(now: Situation) -> bool:
     return True
 
 
-def _may_open(now: Situation) -> bool:
+def _allows_opening(now: Situation) -> bool:
+    """Tell whether the fixed first runs may begin. With --include=wipe, for example, they wait until wipe is tried."""
     return may_open(now.tally)
 
 
-def _may_open_slow_system(now: Situation) -> bool:
+def _allows_opening_of_slow_system(now: Situation) -> bool:
     return may_open(now.tally) and now.tally.costs.is_slow
 
 
-def _is_turn_of_kills(now: Situation) -> bool:
+def _crash_recovery_is_due(now: Situation) -> bool:
+    """Tell whether the run of kills may come now.
+
+    If the partitions took 50 s of a hunt of 120 s, it waits until each kind of fault has had a turn.
+    """
     must_wait = bool(now.due_faults) and is_late(now.tally, now.max_s)
     return may_open(now.tally) and not must_wait
 
 
-def _is_turn_of_five_nodes(now: Situation) -> bool:
-    """Tell whether five nodes are next. A quick system first gets broad runs, which try most faults."""
+def _five_node_partitions_are_due(now: Situation) -> bool:
+    """Tell whether five nodes are next. A quick system first gets broad runs, which try most faults.
+
+    In a hunt of 180 s with one cluster at a time, five nodes follow the second broad run if 100 s are left, and the
+    first if 60 s are left. With 30 s left, the untried faults go first.
+    """
     tally = now.tally
     if not may_open(tally):
         return False
@@ -107,14 +119,18 @@ def _is_turn_of_five_nodes(now: Situation) -> bool:
     if now.max_s < 4 * USUAL_S:
         return False
     # A hunt that makes one run at a time would spend all its time on untried faults, and never get to five nodes.
-    if not tally.running_mixes and tally.space.options.time_s >= _HAS_TIME_FOR_FIVE_S:
+    is_sequential = not tally.running_mixes
+    if is_sequential and tally.space.options.time_s >= _HAS_TIME_FOR_FIVE_S:
         broad_runs_first = 2 if now.max_s >= 9 * USUAL_S else 1
         return tally.runs_begun("broad") >= broad_runs_first
     return tally.runs_begun("broad") >= 2 and not is_last_call(tally, now.candidates, now.max_s)
 
 
-def _is_turn_of_lagging_nodes(now: Situation) -> bool:
-    """Tell whether five nodes with unequal logs are next. A slow system gets them with its other restarts."""
+def _election_with_unequal_logs_is_due(now: Situation) -> bool:
+    """Tell whether five nodes with unequal logs are next. A slow system gets them with its other restarts.
+
+    In a hunt of 180 s, they wait for the untried faults if an outage takes 2 s, but not if it takes 4 s.
+    """
     tally = now.tally
     has_time = tally.space.options.time_s >= _HAS_TIME_FOR_FIVE_S and now.max_s >= 4 * USUAL_S
     if not has_time or not may_open(tally) or tally.costs.is_slow:
@@ -124,26 +140,32 @@ def _is_turn_of_lagging_nodes(now: Situation) -> bool:
     return not now.due_faults or (has_long_turns and not tally.failures)
 
 
-def _is_turn_of_shut_out_workloads(now: Situation) -> bool:
+def _exclusive_workloads_are_due(now: Situation) -> bool:
+    """Tell whether a workload that shares no run, such as a user's own, may now get a broad run to itself."""
     return not now.due_faults and not now.tally.has_named_work
 
 
-def _has_time_for_one_node(now: Situation) -> bool:
-    """Tell whether the restarts of one node may come now. If time is short, the first broad run goes before them."""
+def _single_node_recovery_is_due(now: Situation) -> bool:
+    """Tell whether the restarts of one node may come now. If time is short, the first broad run goes before them.
+
+    For example, they come at once with 70 s left, and after that run with 50 s left.
+    """
     if now.tally.space.deleting:
         return True  # No other run is likely to show that a restart brings deleted keys back.
     return now.max_s >= 6 * USUAL_S or now.tally.runs_begun("broad") > 0 or not now.due_faults
 
 
 def _named_fault_needs_own_run(now: Situation) -> bool:
+    """Tell whether a flag names an untried fault that shares no run, such as `wipe` or a scenario."""
     return bool(now.tally.requested_due_alone(now.candidates))
 
 
 def _named_pair_is_due(now: Situation) -> bool:
+    """Tell whether a named pair is next. With --nemesis=pause,kill-during-clock, the single faults go before it."""
     return now.tally.pair_chooser.has_asked_due and not now.is_named_fault_due
 
 
-def _is_first_run_on_shards(now: Situation) -> bool:
+def _in_doubt_commits_are_due(now: Situation) -> bool:
     """Tell whether it is time for the pair run that kills shards during commits."""
     tally = now.tally
     has_begun = tally.runs_begun("pairs") or any(_run_counts(tally).values())
@@ -158,8 +180,11 @@ def _all_faults_are_tried(now: Situation) -> bool:
     return not now.due_faults
 
 
-def _untried_faults_need_the_rest(now: Situation) -> bool:
-    """Tell whether only broad runs can still try every fault in time. One pair run must then be enough."""
+def _fault_coverage_is_at_risk(now: Situation) -> bool:
+    """Tell whether only broad runs can still try every fault in time. One pair run must then be enough.
+
+    For example, untried faults that need 20 s get the rest once less than 80 s are left.
+    """
     tally = now.tally
     is_last_run = now.max_s < tally.costs.max_load_s(tally.space.nodes[0], now.max_s) + USUAL_S
     is_urgent = is_last_run or is_last_call(tally, now.candidates, now.max_s)
@@ -167,7 +192,10 @@ def _untried_faults_need_the_rest(now: Situation) -> bool:
 
 
 def _deep_runs_are_behind(now: Situation) -> bool:
-    """Tell whether deep runs have had less than their share, and are less than a third of the active runs."""
+    """Tell whether deep runs have had less than their share, and are less than a third of the active runs.
+
+    Their share is two in seven. So after three pair runs, three broad runs and one deep run, another one is due.
+    """
     run_counts = _run_counts(now.tally)
     fair_deep_runs = sum(run_counts.values()) * SHARES["deep"] / sum(SHARES.values())
     running = Counter(
@@ -176,8 +204,11 @@ def _deep_runs_are_behind(now: Situation) -> bool:
     return run_counts["deep"] < fair_deep_runs and 3 * running["deep"] < running.total()
 
 
-def _is_turn_of_pairs(now: Situation) -> bool:
-    """Tell whether a pair run comes next. While some faults are untried, pair runs and broad runs alternate."""
+def _fault_pairs_are_due(now: Situation) -> bool:
+    """Tell whether a pair run comes next. While some faults are untried, pair runs and broad runs alternate.
+
+    For example, it does after two broad runs and one pair run, but not after two of each.
+    """
     # A hunt cannot pass if a fault that the user named is never tried, so such a fault goes before pairs.
     if not now.tally.has_calibrated or now.is_named_fault_due:
         return False
@@ -190,7 +221,10 @@ def _is_turn_of_pairs(now: Situation) -> bool:
 
 
 def _mix_by_share(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
-    """Return a run of the type that is furthest behind its share."""
+    """Return a run of the type that is furthest behind its share.
+
+    Four pair runs, one deep run and one broad run are 4/4, 1/2 and 1/1 of `SHARES`, so a deep run is next.
+    """
     faults = {fault for fault, _ in candidates if fault != NO_FAULT and not tally.is_masking(fault)}
     # A single fault has only the pair with itself, which must not fill the hunt.
     shares = SHARES if len(faults) > 1 else SHARES | {"pairs": SHARES["broad"]}
@@ -218,21 +252,21 @@ def _run_counts(tally: Tally) -> dict[str, int]:
 
 
 POLICIES = (
-    Policy(_may_open, (partitions_mix,), varies_load=False),
-    Policy(_is_turn_of_kills, (kills_mix,), varies_load=False),
-    Policy(_may_open, (scenarios_mix,), varies_load=False),
-    Policy(_is_turn_of_five_nodes, (five_nodes_mix,), varies_load=False),
-    Policy(_is_turn_of_shut_out_workloads, (shut_out_mix,), varies_load=False),
-    Policy(_has_time_for_one_node, (restart_mix,), varies_load=False),
-    Policy(_is_turn_of_lagging_nodes, (lagging_nodes_mix,), varies_load=False),
-    Policy(_may_open_slow_system, (five_node_restarts_mix,), varies_load=False),
+    Policy(_allows_opening, (default_test_mix,), varies_load=False),
+    Policy(_allows_opening, (partitions_mix,), varies_load=False),
+    Policy(_crash_recovery_is_due, (kills_mix,), varies_load=False),
+    Policy(_five_node_partitions_are_due, (five_nodes_mix,), varies_load=False),
+    Policy(_exclusive_workloads_are_due, (shut_out_mix,), varies_load=False),
+    Policy(_single_node_recovery_is_due, (restart_mix,), varies_load=False),
+    Policy(_election_with_unequal_logs_is_due, (lagging_nodes_mix,), varies_load=False),
+    Policy(_allows_opening_of_slow_system, (five_node_restarts_mix,), varies_load=False),
     Policy(_named_fault_needs_own_run, (deep_mix,)),
     Policy(_named_pair_is_due, (pairs_mix, broad_mix, deep_mix)),
-    Policy(_is_first_run_on_shards, (pairs_mix, broad_mix, deep_mix)),
+    Policy(_in_doubt_commits_are_due, (pairs_mix, broad_mix, deep_mix)),
     Policy(_only_many_keys_are_due, (broad_mix,)),
     Policy(_all_faults_are_tried, (_mix_by_share,)),
-    Policy(_untried_faults_need_the_rest, (broad_mix,)),
+    Policy(_fault_coverage_is_at_risk, (broad_mix,)),
     Policy(_deep_runs_are_behind, (deep_mix,)),
-    Policy(_is_turn_of_pairs, (pairs_mix,)),
+    Policy(_fault_pairs_are_due, (pairs_mix,)),
     Policy(_always, (broad_mix, deep_mix)),
 )

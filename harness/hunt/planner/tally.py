@@ -48,6 +48,9 @@ class Tally:
         self.uses = Counter[str]()
         self.combination_runs = Counter[tuple[str, str, int]]()
         self._workloads_of_broad_runs: set[str] = set()
+        # The runs of each default test, and the tests that have shown too little.
+        self.test_runs = Counter[str]()
+        self.vacuous_tests: set[str] = set()
 
         # The number of deep runs with faults that found a violation.
         self.deep_finds = 0
@@ -62,8 +65,8 @@ class Tally:
         # The workloads, faults and load variations that a run has really tested.
         self.tried: set[str] = set()
         self.effective_in_pairs: set[str] = set()
-        # The faults that have had a turn without a proven effect, even if a stall may have been the reason.
-        self.unproven: set[str] = set()
+        # The scenarios that the system's design makes impossible.
+        self.ruled_out: set[str] = set()
         # The deep runs that have been given a second chance after an unknown verdict.
         self._retried: set[Candidate] = set()
 
@@ -101,6 +104,8 @@ class Tally:
         self.runs_by_type[type_of(mix, self.space.scenarios), mix.nodes] += runs
         if type_of(mix, self.space.scenarios) == "deep":
             self.deep_runs[mix.nemeses[0], mix.nodes] += runs
+        if mix.test:
+            self.test_runs[mix.test] += runs
         for name in (*mix.workloads, *single_faults(mix), *mix.shapes):
             self.uses[name] += runs
         for workload in mix.workloads:
@@ -205,7 +210,11 @@ class Tally:
             self.has_calibrated = True
         if run_type == "deep" and outcome.ending == "no" and mix.nemeses != CALM:
             self.deep_finds += 1
-        self.unproven.update(outcome.unproven)
+        if outcome.ending == "vacuous" and mix.test:
+            self.vacuous_tests.add(mix.test)
+        if outcome.ending == "skipped":
+            self.ruled_out.update(mix.nemeses)
+            self.tried.update(mix.nemeses)
         # A fault may have had no effect only because the machine stalled, or because of the other fault in its pair.
         # So neither a stalled run nor a pair run counts against a fault.
         if not outcome.stall_s and not mix.turns:
@@ -241,6 +250,8 @@ class Tally:
         """Count a run without a verdict against its workloads and faults. A verdict resets the counts."""
         mix = outcome.attempt.mix
         parts = (*mix.workloads, *(single_faults(mix) or [ALL_PAIRS]))
+        if self.space.runs_alone(mix.nemeses[0]) and not outcome.faults:
+            return  # A scenario that misses a step says nothing against its workload.
         if outcome.ending in ("vacuous", "unknown") and not outcome.doubted:
             self.inconclusive_runs.update(parts)
         elif outcome.is_judged:
@@ -333,7 +344,9 @@ class Tally:
     def mixable(self, candidates: Sequence[Candidate]) -> list[Candidate]:
         """Return the candidates whose fault may share a run with other faults."""
         usable = [
-            (fault, nodes) for fault, nodes in candidates if fault != NO_FAULT and not self.is_masking(fault)
+            (fault, nodes)
+            for fault, nodes in candidates
+            if fault != NO_FAULT and not self.is_masking(fault) and not self.space.runs_alone(fault)
         ]
         faults_per_node_count = Counter(nodes for _, nodes in usable)
         return [(fault, nodes) for fault, nodes in usable if faults_per_node_count[nodes] > 1]
@@ -346,11 +359,13 @@ def suspects_maintenance(name: Name) -> bool:
 
 def type_of(mix: Mix, scenarios: Collection[str] = ()) -> str:
     """Return the type of a run. scenarios: the hunt's faults that are Raft scenarios"""
+    if mix.test:
+        return "test"
     if mix.turns:
         return "pairs"
     if not mix.back_to_back or len(mix.nemeses) == 1:
         return "deep"
-    # A run of scenarios is no substitute for a broad run, which tries the other faults.
+    # A resumed hunt of an earlier release may have runs of several scenarios. They are no substitute for broad runs.
     return "scenarios" if all(fault in scenarios for fault in mix.nemeses) else "broad"
 
 

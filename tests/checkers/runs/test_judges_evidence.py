@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from crosswind.checkers.raft.answers import answers, worker_states
 from crosswind.checkers.raft.events import gaps, load_events, nodes, timeline
 from crosswind.checkers.raft.node_log import NodeLog
 from crosswind.checkers.runs.coverage import OK_OPERATIONS, coverage
+from crosswind.checkers.runs.deletes import why_no_deletes
 from crosswind.checkers.runs.exits import exits
 from crosswind.checkers.verdict import ANOMALIES_NAMED, Anomaly, Validity, Verdict, conclude, worst
 from crosswind.checkers.words import asker, count, listed, name_call, name_entry, name_event, seconds, shown
@@ -263,6 +265,22 @@ def test_twenty_operations_are_enough() -> None:
             == "none of 1 read operations succeeded"
         )
     assert run(OK_OPERATIONS, write(1, "k", 9, 0, 5, type="fail")).valid is YES
+
+
+def test_a_few_failed_deletes_are_untested_but_many_make_a_run_vacuous() -> None:
+    def with_failed_deletes(count: int, **facts: Any) -> History:
+        writes = [write(0, "k", at, 10 * at, 10 * at + 5) for at in range(OK_OPERATIONS)]
+        failures = [write(1, "k", None, 10 * at, 10 * at + 5, type="fail") for at in range(count)]
+        renamed = [replace(op, f="delete") if op.process == 1 else op for op in ops(*writes, *failures)]
+        return history(renamed, facts=facts)
+
+    working = {"register": {"method": "delete"}}
+    few = with_failed_deletes(4, deletes=working)
+    assert coverage(few).valid is YES
+    assert "deletes were not tested, since none of 4 delete operations succeeded" in coverage(few).warnings
+    assert why_no_deletes(few) == {"register": "no delete succeeded"}
+    assert coverage(with_failed_deletes(OK_OPERATIONS, deletes=working)).valid is VACUOUS
+    assert coverage(with_failed_deletes(4)).valid is VACUOUS
 
 
 def test_every_planned_nemesis_struck_while_something_was_under_way() -> None:

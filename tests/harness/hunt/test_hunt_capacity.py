@@ -68,6 +68,23 @@ def test_clusters_are_added_while_cores_and_memory_are_free(given, most):
     assert max(machine.counts) == most
 
 
+@pytest.mark.parametrize(("cores_each", "clusters"), [(0.05, 12), (0.25, 7), (1, 2)])
+def test_light_runs_are_added_while_the_machine_keeps_up(cores_each, clusters):
+    machine = Machine()
+    capacity = Capacity(64, machine.read)
+    running = 0
+    for _ in range(60):
+        while capacity.has_room(running, is_light=True):
+            capacity.note_start()
+            running += 1
+        machine.now_s += TICK_S
+        machine.busy_s += TICK_S * min(machine.cores, cores_each * running)
+    assert clusters - 1 <= running <= clusters
+    assert not capacity.has_room(running)
+    capacity.note_end(running - 1, stalled=True)
+    assert not capacity.has_room(running - 1, is_light=True)
+
+
 def test_a_quiet_moment_of_costly_clusters_adds_none():
     machine = Machine()
     capacity = Capacity(64, machine.read)

@@ -1,27 +1,30 @@
 """How a hunt plans Raft's scenarios, with a model in place of real runs."""
 
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from benchmarks.black_box import store
+from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.harness.hunt import runner
-from crosswind.harness.hunt.planner.tally import type_of
-from crosswind.harness.hunt.runner import forget_hidden_scenarios
 from crosswind.harness.hunt.space import plan_of
-from crosswind.nemesis.does import declared
+from crosswind.harness.planning.default_tests import default_tests
 from crosswind.nemesis.raft.fault import EACH_SCENARIO
+from crosswind.reports.hunt.for_ci import for_ci
 from crosswind.reports.hunt.journal import Attempt, Failure, Mix, Options, Outcome
 from crosswind.reports.hunt.names import Name
+from crosswind.reports.hunt.screen import text
 from crosswind.reports.stored.record import Run
-from tests.harness.hunt.test_hunt import any_machine, drawn, hunted, mixes  # noqa: F401
-from tests.harness.hunt.test_hunt_findings import failed
+from tests.harness.hunt.test_hunt import any_machine, correct, hunted, mixes  # noqa: F401
 from tests.reports import test_own_terms as build
 
 pytestmark = pytest.mark.slow
 
 RULED_OUT = "raft-figure-eight"
+UNREACHED = "raft-late-vote"
+RAFT = {"system": store.__file__, "time_s": 900}
 BUILT_IN = {scenario.name for scenario in EACH_SCENARIO}
 USER_FILE = """
 import crosswind
@@ -44,110 +47,106 @@ def user_scenarios(tmp_path):
     return f"{file}:first", f"{file}:second"
 
 
-def facts_of(mix):
-    """Return what a run stores about its faults."""
-    plan = plan_of(Options(store.__file__, 1), mix)
-    declarations = {name: vars(declared(fault)) for name, fault in plan.faults().items()}
-    return {"nemeses": plan.fault_words, "declared": declarations}
+def test_a_hunt_begins_with_the_default_tests_and_no_scenario_shares_a_cluster():
+    summary = hunted(correct, **RAFT)
+    _, *tests = default_tests(store.__file__, 1).tests
+    first, *runs = mixes(summary)
+    assert first.nemeses == ("none",)
+    assert [plan_of(summary.options, mix) for mix in runs[: len(tests)]] == [
+        replace(test.plan, fail_fast=False) for test in tests
+    ]
+    assert any(len(mix.nemeses) > 1 for mix in runs)
+    for mix in runs:
+        if not BUILT_IN.isdisjoint(mix.nemeses):
+            assert plan_of(summary.options, mix).ends_with_proof
 
 
-@pytest.mark.parametrize("stall_s", [0.0, 5.0])
-def test_each_scenario_opens_a_hunt_once_and_then_the_other_faults_come(stall_s):
+def misses_two(attempt, schedule):
+    ending = {(RULED_OUT,): "skipped", (UNREACHED,): "vacuous"}.get(attempt.mix.nemeses)
+    return ending and Outcome(attempt, ending, "its reason")
+
+
+def test_a_scenario_that_is_ruled_out_is_no_gap_but_an_unreached_one_is():
+    summary = hunted(misses_two, **RAFT)
+    assert f"{UNREACHED}: it did not reach one of its steps" in summary.gaps
+    assert RULED_OUT not in " ".join(summary.gaps)
+    assert [mix.nemeses for mix in mixes(summary)].count((RULED_OUT,)) == 1
+    assert f"rules out {RULED_OUT}: its reason" in Path("report.html").read_text()
+
+
+@pytest.mark.parametrize(
+    ("faults", "verdict"),
+    [((RULED_OUT, "kill"), "yes"), ((UNREACHED, "kill"), "unknown"), ((RULED_OUT,), "vacuous")],
+)
+def test_a_named_scenario_must_be_reached_or_ruled_out(faults, verdict):
+    validity, _ = hunted(misses_two, system=store.__file__, time_s=90, nemeses=faults).conclusion
+    assert validity == verdict
+
+
+def test_a_vacuous_test_is_repeated_with_faults_that_wait_for_a_write():
     def model(attempt, schedule):
-        faults = attempt.mix.nemeses
-        effective = tuple(fault for fault in faults if fault != RULED_OUT)
-        if type_of(attempt.mix, BUILT_IN) != "scenarios":
-            return None
-        unproven = (RULED_OUT,) if RULED_OUT in faults else ()
-        return Outcome(attempt, "yes", faults=1, effective=effective, unproven=unproven, stall_s=stall_s)
+        return Outcome(attempt, "vacuous", faults=1) if attempt.mix.test == "append-kill" else None
 
-    runs = mixes(hunted(model, system=store.__file__, time_s=180, nodes=(3,)))
-    played = [fault for mix in runs if type_of(mix, BUILT_IN) == "scenarios" for fault in mix.nemeses]
-    assert sorted(played) == sorted(scenario.name for scenario in EACH_SCENARIO)
-    assert [type_of(mix, BUILT_IN) for mix in runs[3:7]] == ["scenarios", "scenarios", "scenarios", "broad"]
+    runs = mixes(hunted(model, system=store.__file__, time_s=240))
+    assert [mix.back_to_back for mix in runs if mix.test == "append-kill"] == [False, True]
 
 
-def test_a_scenario_that_fails_hides_no_later_one_of_its_run():
-    broken = {scenario.name for scenario in EACH_SCENARIO[::3]}
-
-    def model(attempt, schedule):
-        faults = attempt.mix.nemeses
-        outcome = Outcome(attempt, "yes", faults=len(schedule) // 2, effective=faults)
-        if cause := next((fault for fault in faults if fault in broken), None):
-            steps = [step for step in schedule if step["nemesis"] in faults[: faults.index(cause) + 1]]
-            outcome.ending = "no"
-            outcome.failure = Failure(Name(cause, (cause,)), cause, "", "", steps, steps[-1]["number"])
-            proven_steps = {step["number"] for step in schedule}
-            forget_hidden_scenarios(outcome, outcome.failures, facts_of(attempt.mix), proven_steps)
-        return outcome
-
-    summary = hunted(model, system=store.__file__, time_s=240, nodes=(3,), all=True)
-    assert {run.failure.kind for run in summary.outcomes if run.failure} == broken
+@pytest.mark.parametrize(
+    ("phases", "blocks_pass"), [({"heal": 1}, True), ({"heal": 1, "recovered": 2}, False)]
+)
+def test_a_raft_that_has_not_recovered_when_it_is_cut_short_keeps_the_hunt_from_passing(phases, blocks_pass):
+    attempt = Attempt(1, Mix("register", ("kill",), 3))
+    job = SimpleNamespace(options=Options(store.__file__, 1), attempt=attempt, stall_allowance_s=30)
+    history = build.history(build.call(1, "write", ["k", 1], ["k", 1]), build.fault(3, "kill", "one"))
+    history.facts["phases"] = {"start": 0, "load": 0, **phases}
+    run = Run(Path(), {}, history, [Verdict("coverage", Validity.UNKNOWN, "")])
+    assert runner._outcome(job, run, "", KeyboardInterrupt()).blocks_pass is blocks_pass
 
 
-def outcome_with_failure_at_5_s(nemeses, *faults):
-    job = SimpleNamespace(
-        options=Options(store.__file__, 1),
-        attempt=Attempt(1, Mix("register", nemeses, 3, back_to_back=True)),
-    )
-    history = build.history(build.call(1, "write", ["k", 1], ["k", 1]), *faults)
-    history.facts.update(facts_of(job.attempt.mix))
-    history.facts["phases"]["load"] = 0
-    steps = [{"number": fault.step, "nemesis": fault.nemesis} for fault in history.faults()]
-    stored = {"plan": {"workload": "register"}, "schedule": steps}
-    run = Run(Path(), stored, history, [failed("linearizability", "", "stale-read", at_s=5)])
-    return runner._outcome(job, run, "", None)
-
-
-def test_a_users_scenario_after_a_failure_stays_untried(user_scenarios):
-    first, second = user_scenarios
-    outcome = outcome_with_failure_at_5_s(
-        (first, second, "kill"),
-        build.fault(3, "first", "first"),
-        build.fault(6, "second", "second"),
-        build.fault(8, "kill", "one"),
-    )
-    assert outcome.faults_tried == (first, "kill")
-
-
-def test_a_runs_only_scenario_stays_untried_after_a_failure(user_scenarios):
-    outcome = outcome_with_failure_at_5_s(user_scenarios[:1], build.fault(6, "first", "first"))
-    assert outcome.faults_tried == ()
-    assert outcome.unproven == ()
-
-
-def test_a_scenario_that_is_proven_only_after_a_failure_stays_untried(user_scenarios):
-    first, second = user_scenarios
-    outcome = outcome_with_failure_at_5_s(
-        user_scenarios,
-        build.fault(1, "first", "first", took_effect=False),
-        build.fault(3, "second", "second"),
-        build.fault(6, "first", "first"),
-    )
-    assert outcome.faults_tried == (second,)
-    assert outcome.unproven == (first,)
-
-
-def test_a_users_scenarios_are_played_among_the_built_in_ones(user_scenarios, tmp_path):
-    def model(attempt, schedule):
-        return Outcome(attempt, "yes", faults=1, effective=attempt.mix.nemeses)
-
-    runs = mixes(hunted(model, system=f"{tmp_path}/plays.py:Store", time_s=180, nodes=(3,)))
-    scenarios = BUILT_IN.union(user_scenarios)
-    played = {
-        fault
-        for mix in runs
-        if scenarios.issuperset(mix.nemeses) and mix.back_to_back
-        for fault in mix.nemeses
+def test_findings_are_grouped_by_rule_with_those_of_raft_first():
+    violations = {
+        "partition": ("not-linearizable", "linearizability", "A read is fresh"),
+        "pause": ("not-linearizable", "linearizability", "A read is fresh"),
+        "kill": ("two-votes", "one-vote", "One vote in a term"),
+        "raft-voter-restarts": ("two-votes", "one-vote", "One vote in a term"),
+        UNREACHED: ("no-majority", "single-leader", "A majority elects"),
     }
-    assert played == scenarios
+
+    def model(attempt, schedule):
+        fault, *_ = attempt.mix.nemeses
+        if not attempt.mix.test or fault not in violations:
+            return None
+        kind, checker, rule = violations[fault]
+        steps = schedule[:2] if fault in BUILT_IN else schedule
+        failure = Failure(Name(kind, (fault,)), kind, rule, "it broke", steps, checker=checker)
+        return Outcome(attempt, "no", failure=failure, faults=1)
+
+    summary = hunted(model, **RAFT, all=True)
+    votes, majority, reads = summary.broken_rules
+    assert str(votes.main.name) == "two-votes/raft-voter-restarts"
+    assert set(votes.tests) == {"append-kill", "register-kill", "voter-restarts"}
+    assert majority.is_of_raft
+    assert not reads.is_of_raft
+    assert set(votes.main.cases[0].repeats) == {True}
+
+    screen = text(summary)
+    assert "3 findings" in screen
+    assert screen.count("One vote in a term") == 1
+    names = {f"{kind}/{fault}" for fault, (kind, _, _) in violations.items()}
+    assert names <= set(screen.replace(",", " ").split())
+    assert {finding.name for finding in for_ci(summary).findings} == names
+
+
+def test_a_users_scenarios_follow_the_built_in_ones(user_scenarios, tmp_path):
+    runs = mixes(hunted(correct, system=f"{tmp_path}/plays.py:Store", time_s=600))
+    assert tuple(mix.nemeses[0] for mix in runs if mix.test)[-2:] == user_scenarios
 
 
 def test_without_kill_leaves_out_only_the_users_scenario_that_kills(tmp_path):
     file = tmp_path / "crashing.py"
     file.write_text(USER_FILE.replace("raft_scenario()", 'raft_scenario(crash="kill")', 1))
     summary = hunted(
-        lambda attempt, schedule: None, system=f"{file}:Store", time_s=180, nodes=(3,), without=("kill",)
+        lambda attempt, schedule: None, system=f"{file}:Store", time_s=600, nodes=(3,), without=("kill",)
     )
     played = {fault for mix in mixes(summary) for fault in mix.nemeses}
     assert f"{file}:first" not in played
