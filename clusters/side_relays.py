@@ -6,12 +6,15 @@ As on hosts, a relay listens in its server's network namespace. So faults and di
 from __future__ import annotations
 
 import asyncio
+import signal
 import socket
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
+from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.machine import namespaces
+from crosswind.clusters.machine import namespaces, process_tree
 from crosswind.clusters.machine.addresses import listen
 from crosswind.clusters.machine.capture import Batch, Capture, Orders
 from crosswind.clusters.machine.host import accept
@@ -56,9 +59,42 @@ class RelayingShaper(Shaper):
         self._captured_nodes = nodes
         self._update_relays()
 
-    async def take_capture(self, orders: Orders | None = None) -> Batch:
+    async def take_capture(self, orders: Orders | None = None, wait_s: float = 0.0) -> Batch:
         self._capture.obey(orders)
+        await self._capture.wait(wait_s)
         return self._capture.take()
+
+    async def end_capture_wait(self) -> None:
+        self._capture.end_wait()
+
+    async def send_signal(self, pid: int, container: str, name: str) -> str | None:
+        """Send SIGSTOP, SIGCONT or SIGKILL to a container's first process and its descendants.
+
+        Return their most active state afterwards, or None if the container was not running.
+        """
+        if not _runs_in(container, pid):
+            return None
+
+        def find() -> process_tree.Tree:
+            return {pid: 0, **process_tree.descendants(pid)}
+
+        def state() -> str:
+            return process_tree.busiest(map(process_tree.process_state, find()))
+
+        if name == "SIGSTOP":
+            for pause_s in process_tree.stopping(find):
+                await asyncio.sleep(pause_s)
+        elif name == "SIGCONT":
+            process_tree.send(reversed(find()), signal.SIGCONT)
+        else:
+            process_tree.send(find(), signal.SIGKILL)
+            await until(
+                lambda: state() in process_tree.ENDED,
+                process_tree.SIGNAL_OBEYED_S,
+                process_tree.POLL_S,
+                what="an exit",
+            )
+        return state()
 
     async def move(self, ends: dict[str, dict[str, Any]], others: list[str]) -> None:
         await super().move(ends, others)
@@ -114,6 +150,15 @@ class RelayingShaper(Shaper):
         peer = self._node_at.get(address)
         captured = self._capture.open(peer, node, port) if peer else None
         relay(caller, address, (host, port), node_relay.end, node_relay.connections, captured)
+
+
+def _runs_in(container: str, pid: int) -> bool:
+    """Return whether a process runs and belongs to the container with this id. Its pid may have been reused."""
+    try:
+        groups = Path(f"/proc/{pid}/cgroup").read_text()
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+    return container in groups and process_tree.process_state(pid) not in process_tree.ENDED
 
 
 if __name__ == "__main__":

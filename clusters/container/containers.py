@@ -87,6 +87,9 @@ class Containers:
         """Stop containers with SIGTERM, and return {site: {"pid", "gone", "exit_code"}}."""
         return await self._for_each_site(sites, self._stop)
 
+    async def condition(self, site: str) -> Condition:
+        return await self._engine.condition(self._container(site))
+
     async def files(self, site: str) -> dict[str, bytes]:
         """Return a node's files and output."""
         name = self._container(site)
@@ -114,7 +117,7 @@ class Containers:
         Call this before a fault that would hide the crash or make it look expected.
         """
         pid = self._expected_pids.get(site)
-        condition = await self._engine.condition(self._container(site))
+        condition = await self.condition(site)
         if pid is not None and self._expected_pids.get(site) == pid:
             await self._note_exit(site, condition)
         return condition

@@ -187,4 +187,4 @@ def supervisor_code() -> bytes:
 
 @cache
 def _archive(relays: bool = False) -> bytes:
-    return archive(SUPERVISOR_SOURCES if relays else SOURCES)
+    return archive(SUPERVISOR_SOURCES if relays else SOURCES, bytecode=True)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import io
+import struct
 import zipfile
 from collections.abc import Mapping, Sequence
-from importlib.util import find_spec
+from importlib.util import MAGIC_NUMBER, cache_from_source, find_spec
 from pathlib import Path
 
 from crosswind.clusters.errors import ClusterError
@@ -28,10 +29,13 @@ runpy.run_module("{module}", run_name="__main__")
 """
 
 
-def archive(sources: Mapping[str, Sequence[str]], *, compressed: bool = False) -> bytes:
+def archive(
+    sources: Mapping[str, Sequence[str]], *, compressed: bool = False, bytecode: bool = False
+) -> bytes:
     """Return a ZIP archive of Python packages. Raises ClusterError.
 
     sources: {package name: glob patterns of the files to include}. A missing __init__.py is added as an empty file
+    bytecode: whether to add what Python has cached. The same version then need not compile, and others ignore it
     """
     files = {}
     for package, patterns in sources.items():
@@ -41,7 +45,10 @@ def archive(sources: Mapping[str, Sequence[str]], *, compressed: bool = False) -
         root = Path(spec.origin).parent
         for pattern in patterns:
             for file in root.glob(pattern):
-                files[Path(*package.split("."), file.relative_to(root))] = file.read_bytes()
+                name = Path(*package.split("."), file.relative_to(root))
+                files[name] = file.read_bytes()
+                if bytecode and (compiled := _cached_bytecode(file)):
+                    files[name.with_suffix(".pyc")] = compiled
 
     # Each folder needs an __init__.py. The last parent of a path is left out, because it is the archive's root.
     folders = [parent for name in files for parent in list(name.parents)[:-1]]
@@ -52,3 +59,16 @@ def archive(sources: Mapping[str, Sequence[str]], *, compressed: bool = False) -
         for name, source in (empty_inits | files).items():
             packed.writestr(name.as_posix(), source)
     return data.getvalue()
+
+
+def _cached_bytecode(source: Path) -> bytes | None:
+    """Return a source's .pyc if it is up to date. It is marked as unchecked (PEP 552), since a ZIP changes dates."""
+    try:
+        cached = Path(cache_from_source(str(source))).read_bytes()
+    except OSError:
+        return None
+    status = source.stat()
+    header = MAGIC_NUMBER + struct.pack("<III", 0, int(status.st_mtime) % 2**32, status.st_size)
+    if not cached.startswith(header):
+        return None
+    return MAGIC_NUMBER + struct.pack("<I8x", 1) + cached.removeprefix(header)

@@ -236,6 +236,10 @@ class Network(Links):
     async def ask(self, verb: str, **arguments: Any) -> Any:
         return await self._pipe.ask(verb, timeout_s=ANSWERS_WITHIN_S, **arguments)
 
+    def notify(self, verb: str) -> None:
+        """Send a request without waiting for its answer."""
+        self._pipe.notify(verb)
+
     async def _watch(self) -> None:
         """Send a cheap request regularly, to notice a shaper that hangs."""
         try:

@@ -9,6 +9,7 @@ relays of scenarios must hold from its first packet on. For these, each node joi
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import shutil
@@ -25,13 +26,14 @@ from typing import TYPE_CHECKING, Any
 from crosswind._polling import until
 from crosswind._stored_texts import NOT_READY
 from crosswind._threads import ThreadDump
-from crosswind.clusters.container import compose_command, compose_copy, holders, sniffing
+from crosswind.clusters.container import compose_command, compose_copy, fixed_subnets, holders, sniffing
 from crosswind.clusters.container.addresses import addresses_of, end_of, machine_of
 from crosswind.clusters.container.compose_copy import Member
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S, Containers
 from crosswind.clusters.container.engine import SERVICE_LABEL, Condition, Engine
 from crosswind.clusters.container.leftovers import free_slot
 from crosswind.clusters.container.sidecar import check_clock, exec_command, image, service, start_shaper
+from crosswind.clusters.container.signalled import SignalledContainers
 from crosswind.clusters.container.threads import threads_in
 from crosswind.clusters.disks.of_nodes import Disks, HasDisks
 from crosswind.clusters.errors import ClusterError, node_ended
@@ -116,6 +118,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         self._locating = asyncio.Lock()
         self._disks = Disks(private=False) if disks else None
         self._has_relays = relays
+        self._reservations = contextlib.AsyncExitStack()
 
     @property
     def _has_holders(self) -> bool:
@@ -159,7 +162,11 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         slot = await asyncio.to_thread(free_slot, engine)
         # {node: its container's name}. `_locate_nodes` fills this in once the containers exist.
         names: dict[str, str] = {}
-        containers = Containers(engine, names.__getitem__, self._started, _on_node_end)
+        containers: Containers
+        if self._has_relays:
+            containers = SignalledContainers(engine, names.__getitem__, _on_node_end, self._ask_shaper)
+        else:
+            containers = Containers(engine, names.__getitem__, self._started, _on_node_end)
         if self._disks:
             containers.disks = self._disks
             # Before a disk fault begins or ends, an earlier crash is recorded, so that the fault does not excuse it.
@@ -191,6 +198,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
     async def _create(self, project: _Project) -> None:
         """Start all containers of a copy of the Compose file, and the shaper, which injects network faults."""
         user_file = await asyncio.to_thread(compose_copy.read, self.description)
+        await self._reservations.enter_async_context(fixed_subnets.reserved(user_file))
         copy = await self._copy_of(user_file, project)
         file = self._data_dir / "compose.json"
         file.write_text(json.dumps(copy, indent=2))
@@ -213,12 +221,16 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         if self.raft_recorder:
             for node in self.nodes:
                 self.raft_recorder.transcript.note_start(node, 0)
-            ask = (
-                partial(project.sniffer.ask, timeout_s=ANSWERS_WITHIN_S)
-                if project.sniffer
-                else self._shaper.ask
+            self._record(self.raft_recorder, project.sniffer)
+
+    def _record(self, recorder: RaftRecorder, sniffer: Pipe | None) -> None:
+        assert self._network is not None
+        if sniffer:
+            recorder.start(partial(sniffer.ask, "take_capture", timeout_s=ANSWERS_WITHIN_S))
+        else:
+            recorder.start(
+                partial(self._network.ask, "take_capture"), partial(self._network.notify, "end_capture_wait")
             )
-            self.raft_recorder.start(partial(ask, "take_capture"))
 
     async def _copy_of(self, user_file: Facts, project: _Project) -> Facts:
         """Return this cluster's copy of the Compose file, after mounting the disks that it names."""
@@ -243,7 +255,10 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                 for node, (name, _) in project.members.items()
                 if holders.may_change_network(services[name])
             }
-        if self.raft_recorder and not self._has_relays:
+        if self._has_relays:
+            side = services[compose_copy.SIDE]
+            side["cap_add"] = sorted({*side["cap_add"], "KILL"})
+        elif self.raft_recorder:
             services[sniffing.SERVICE] = sniffing.service(services[compose_copy.SIDE])
         return copy
 
@@ -284,8 +299,13 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                 await network.close()
             if project.sniffer is not None:
                 await project.sniffer.close(STOPPED_WITHIN_S)
+            if self._has_holders:
+                # These have no network endpoints, so they can go at once. `remove_project` reports what fails here.
+                names = [*project.names.values(), project.container(compose_copy.SIDE)]
+                await asyncio.gather(*map(project.engine.remove, names), return_exceptions=True)
             await asyncio.to_thread(project.engine.remove_project, project.slot.project)
         finally:
+            await self._reservations.aclose()
             if self._disks:
                 await self._disks.unmount()
             if project.supervision is not None:
@@ -342,6 +362,9 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         return f"container {self._running('how_to_reach').names[node.name]}"
 
     # Links.
+
+    async def _ask_shaper(self, verb: str, **arguments: Any) -> Any:
+        return await self._shaper.ask(verb, **arguments)
 
     async def still_harmed(self) -> list[str]:
         project = self._running("still_harmed")
@@ -420,7 +443,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     async def _runs(self, node: str) -> bool:
         project = self._running("start_nodes")
-        return (await project.engine.condition(project.names[node])).runs
+        return (await project.containers.condition(node)).runs
 
     async def _start_node(self, name: str) -> Facts:
         await self.logs.read([name], ended=True)
