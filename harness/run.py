@@ -23,6 +23,7 @@ from crosswind._bugs import FAILED_CHECKER, InternalError
 from crosswind._log import log, waiting_for
 from crosswind._stored_texts import CRASHED
 from crosswind.checkers.history import History, HistoryError
+from crosswind.checkers.raft.times import Times
 from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import leave
@@ -42,6 +43,7 @@ from crosswind.reports import words
 from crosswind.reports.page.html import render
 from crosswind.reports.page.index import write_index
 from crosswind.reports.passing import conditions, situations_of
+from crosswind.reports.raft.times import times_of
 from crosswind.reports.secrets import hide_in
 from crosswind.reports.stored import record
 from crosswind.reports.stored.record import (
@@ -75,6 +77,7 @@ class Result:
     schedule:   the steps of its faults
     conditions: where it ran and under which proven faults, in words
     situations: how often the orchestrator met each hard situation, such as "a truncated log"
+    times: for a class with `raft`, how long its first election, its failovers and its replication took
     """
 
     plan: Plan
@@ -88,6 +91,7 @@ class Result:
     schedule: tuple[Step, ...] = ()
     conditions: str = ""
     situations: dict[str, int] = field(default_factory=dict)
+    times: Times | None = field(default=None, repr=False, kw_only=True)
 
 
 class UnsavedViolationError(RecordError, AssertionError):
@@ -222,6 +226,7 @@ def run_and_report(
         schedule=tuple(run.trial.schedule),
         conditions=conditions(judged_run),
         situations=situations_of(judged_run),
+        times=times_of(judged_run),
     )
 
 

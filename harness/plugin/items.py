@@ -130,6 +130,7 @@ def _row(result: Result, root: Path) -> dict[str, Any]:
         "conditions": result.conditions,
         "guarantees": [list(guarantee) for guarantee in guarantees(result.verdicts)],
         "situations": result.situations,
+        "times": result.times,
         "is_simulated": result.plan.cluster == SIMULATOR,
         **result.counts,
         "leader_changes": result.leader_changes,

@@ -43,8 +43,8 @@ GROUPS = {
     "faults": "schedule=RUN back-to-back background-maintenance stretch=FACTOR",
     "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION sql-variations=NAMES client-processes",
     "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS stale-reads",
-    "where the nodes run": "network=KIND ssh=MACHINES leave-running",
-    "only for the included orchestrator": "cluster=KIND round-trip-ms=MS snapshot-entries attach mutant=NAME",
+    "where the nodes run": "network=KIND round-trip-ms=MS ssh=MACHINES leave-running",
+    "only for the included orchestrator": "cluster=KIND snapshot-entries attach mutant=NAME",
 }
 _ENTRIES = [entry for group in GROUPS.values() for entry in group.split()]
 _METAVARS = dict(entry.split("=") for entry in _ENTRIES if "=" in entry)
@@ -172,7 +172,7 @@ OPTIONS = (
         "round-trip-ms",
         str,
         True,
-        "the distance between the clouds (default 50), or for each pair: aws-gcp:20+aws-azure:80+gcp-azure:150",
+        "the distance between the clouds (orchestrator: 50), or for each pair: aws-gcp:20+gcp-azure:150",
     ),
     Option("snapshot-entries", _INT, True, "nodes take a snapshot after so many log entries (default 50000)"),
     Option("seed", _INT, True, "decides every random choice (default: drawn, and printed)"),

@@ -32,6 +32,7 @@ from crosswind.harness.plugin.unnamed_class import note_on_unnamed_class
 from crosswind.reports.secrets import hide
 from crosswind.reports.terminal.passes import legend, what_held, what_occurred
 from crosswind.reports.terminal.text import run_table
+from crosswind.reports.terminal.times import how_long
 from crosswind.reports.words import visible
 
 if TYPE_CHECKING:
@@ -267,7 +268,8 @@ class RunSession:
         if other_rows := [row for row in rows if row["run"] not in self._raft_tests]:
             for line in (run_table(other_rows, width), *legend(other_rows, width)):
                 terminalreporter.write_line(line)
-        for line in (*what_held(rows, width), *what_occurred(rows, width)):
+        times = [row.get("times") for row in rows]
+        for line in (*what_held(rows, width), *what_occurred(rows, width), *how_long(times, width)):
             terminalreporter.write_line(line)
         for reason in dict.fromkeys(self._selection.left_out):
             terminalreporter.write_line(f"Left out {visible(reason)}")

@@ -35,6 +35,7 @@ from crosswind.reports.page.svg import TimeScale, element, plot
 from crosswind.reports.page.template import page_of
 from crosswind.reports.raft.sequence import NOTATION
 from crosswind.reports.raft.threads import threads_of
+from crosswind.reports.raft.times import time_rows, times_of
 from crosswind.reports.rows import Row
 from crosswind.reports.rules import FAILED_CHECK
 from crosswind.reports.spans import fault_end_ns, leader_changes
@@ -83,6 +84,7 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         guarantees=passing.guarantees(verdicts),
         conditions=passing.conditions(run),
         situations=passing.describe_situations(passing.situations_of(run)),
+        times=time_rows([times_of(run)], lists_all_failovers=True),
         outcome_meanings=passing.outcome_meanings(measured.counts),
         write_gap=longest_write_gap(measured),
         not_simulated=environment.NOT_SIMULATED,
