@@ -40,11 +40,13 @@ from crosswind.checkers.raft.monotone import monotone
 from crosswind.checkers.raft.quorum import quorum
 from crosswind.checkers.raft.recovery import recovery
 from crosswind.checkers.raft.workers import workers
+from crosswind.checkers.runs.catch_up import catch_up
 from crosswind.checkers.runs.coverage import coverage
 from crosswind.checkers.runs.exits import exits
 from crosswind.checkers.runs.logs import logs
 from crosswind.checkers.runs.members import members
 from crosswind.checkers.runs.progress import progress
+from crosswind.checkers.runs.replicas import replicas
 from crosswind.checkers.verdict import Verdict
 
 _moved.install(__name__)
@@ -85,6 +87,8 @@ _ALL = (
     _Registration("exits", exits),
     _Registration("logs", logs, "others", on_request=True),
     _Registration("members", members, "others", on_request=True),
+    _Registration("replicas", replicas, "others", on_request=True),
+    _Registration("catch-up", catch_up, "others", on_request=True),
     _Registration("linearizability", linearizability, on_request=True),
     _Registration("availability", availability, "orchestrator", on_request=True),
     _Registration("quorum", quorum, "orchestrator", on_request=True),

@@ -149,6 +149,40 @@ class Timing(TypedDict):
     max_election_timeout_ms: int
 
 
+class ReplicaSide(TypedDict):
+    """One of the states that differ at an index."""
+
+    node: str
+    boot: int
+    time_ns: int
+    group: int  # equal states have the same
+    value: str  # at the first key that differs, as a report may show it
+    agreed_ns: int | None  # when the node's state last agreed with another
+    restarts: int  # since then
+
+
+class ReplicaDifference(TypedDict):
+    """The first index at which states differed. `key` is "" for digests."""
+
+    index: str
+    key: str
+    sides: list[ReplicaSide]
+
+
+class ReplicaFacts(TypedDict, total=False):
+    """The result of comparing what the class's `state` returns."""
+
+    agreed: dict[str, int]  # {each node that gave a state: how many of its states agreed with another}
+    across_restarts: int
+    after_faults: int  # how many faults were followed by a comparison
+    index_grew: bool
+    data_changed: bool
+    difference: ReplicaDifference
+    problems: dict[str, str]  # {node: why it last gave no state}
+    missed_at_end: list[str]
+    unusable: str  # why the method is taken for one with another purpose
+
+
 class RunFacts(TypedDict, total=False):
     """The metadata of a run that checkers and reports use, in addition to its operations.
 
@@ -184,6 +218,7 @@ class RunFacts(TypedDict, total=False):
     declared: dict[str, _Json]  # {name: its nemesis.does.Does}
     silences: list[SilentSpan]
     crash_points: list[_Json]
+    tested_catching_up: bool
     scenarios: dict[str, str]  # {each scenario of the nemesis `raft`: why it was left out, or ""}
     back_to_back: BackToBackFacts
     background: dict[str, BackgroundAction]  # by maintenance action
@@ -222,6 +257,7 @@ class RunFacts(TypedDict, total=False):
     roll_call: RollCallFacts
     last_members: LastMembers
     final_reads: FinalReads
+    replicas: ReplicaFacts
     sharded: bool
     bypasses: list[str]
     starts: dict[str, int]  # how often the harness started each node

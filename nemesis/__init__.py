@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from difflib import get_close_matches
 
 from crosswind.nemesis.disk.bit_rot import BitRot
+from crosswind.nemesis.disk.catch_up import CATCH_UPS
 from crosswind.nemesis.disk.crash_point import CRASH_POINTS
 from crosswind.nemesis.disk.errors import Disk
 from crosswind.nemesis.disk.power_off import PowerOff
@@ -40,6 +41,7 @@ from crosswind.nemesis.operator.upgrade import Upgrade
 from crosswind.nemesis.operator.wipe import Wipe
 from crosswind.nemesis.process.clock import Clock
 from crosswind.nemesis.process.cloud import Cloud
+from crosswind.nemesis.process.idle_restart import IdleRestart
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.pause import Pause
 from crosswind.nemesis.process.services import GATEWAY, MINIO
@@ -65,6 +67,8 @@ _ALL: tuple[Nemesis, ...] = (
     PowerOff(),
     BitRot(),
     *CRASH_POINTS,
+    *CATCH_UPS,
+    IdleRestart(),
     Membership(),
     MembershipInPartition(),
     Wipe(),

@@ -30,7 +30,7 @@ class Does:
     outage:     the affected nodes stop answering as soon as the fault is injected
     deposes:    if the fault hits the leader, it lasts long enough for another node to become leader
     begins_with_leader: the fault's `plan` method respects Setting.fail_over
-    at_points:  the fault happens at a disk call during `inject`, and is over when `inject` returns
+    at_points:  the fault chooses its moment during `inject`, such as a disk call, and is over when that returns
     is_scenario: the fault takes the nodes through several steps during `inject`. A correct system may make one of them
         impossible, so a run needs proof of only one fault of each kind
     also_alone: the fault may run on a user's system that has a single node, even if `min_nodes` is higher

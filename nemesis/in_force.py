@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, Protocol
 from weakref import WeakKeyDictionary
 
 from crosswind._records import SilentSpan
@@ -12,6 +13,27 @@ from crosswind.nemesis.nemesis import Link
 from crosswind.nemesis.raft.ports import ScenarioClients
 
 Silence = Literal["paused", "down"]
+
+
+class Replicas(Protocol):
+    """The load of a run and its comparison of replicas, as the faults in replicas.py use them."""
+
+    @property
+    def catch_up_s(self) -> float: ...
+    @property
+    def differ(self) -> bool: ...
+    @property
+    def why_unusable(self) -> str | None:
+        """Return why the class's `state` is taken for a method with another purpose."""
+
+    async def compare(self, within_s: float) -> set[str]:
+        """Ask for states until that of each running node was compared. Return those nodes; none without `state`."""
+
+    def resting(self) -> AbstractContextManager[None]:
+        """Keep the load from beginning operations during the block."""
+
+    async def write_many(self, count: int, within_s: float) -> int:
+        """Let the load run at full speed until so many writes have succeeded. Return how many have."""
 
 
 @dataclass(slots=True)
@@ -37,6 +59,7 @@ class InForce:
     succeeded: Callable[[], int] | None = field(default=None, kw_only=True)
     # The run's clients, for scenarios. The run sets them.
     clients: ScenarioClients | None = field(default=None, kw_only=True)
+    replicas: Replicas | None = field(default=None, kw_only=True)  # A run of a user's system sets them.
     _open_spans: dict[int, SilentSpan] = field(default_factory=dict, kw_only=True)
     _silences: list[tuple[str, Silence]] = field(default_factory=list)
     _cuts: list[Link] = field(default_factory=list)

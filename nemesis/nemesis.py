@@ -48,6 +48,7 @@ CAPABILITIES = (
     *("reset", "lose-reply", "close", "delay-request"),
     *("elections", "members", "hold", "trigger", "user-code", "maintenance", "versions", "throttle"),
     *("disk", "disk-log", "disk-files", "power", "points", "clock", "clock-jump", "wipe", "raft"),
+    *("state", "catch-up"),
     *SERVICES,
 )
 # Further capabilities, for more targets of `partition`. They change what a seed draws, so they are not in the default.

@@ -34,7 +34,7 @@ _NAMES = {
     "All nodes have the same log": "commit-differs log-mismatch prefix-mismatch log-matching",
     "All nodes apply the same entries in the same order": "apply-order apply-differs diverged-apply diverged-log",
     "A leader tells the state machine the time": "wrong-ticks",
-    "The same log gives every node the same state": "wrong-outcome diverged-state state-differs",
+    "The same log gives every node the same state": "wrong-outcome diverged-state state-differs replicas",
     "A damaged log is never used": "corrupt-log",
     "A node starts from every log that nothing has damaged": "log-refused",
     "A log is shortened only after its snapshot is durable": "log-cut-early",
@@ -64,6 +64,7 @@ _NAMES = {
     "A connected majority makes progress": """no-progress no-leader unanswered slow-follower recovery
         availability""",
     "Every node serves again once the faults are over": "node-stuck no-recovery",
+    "A follower that was behind catches up": "never-caught-up catch-up",
     "All nodes come to agree about the members": "members-disagree members",
     "Memory does not grow with the number of requests": "memory-leak",
     "Processes end only when a fault ends them": "node-died unexpected-exit exits",

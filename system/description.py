@@ -15,7 +15,7 @@ from typing import Any
 from crosswind.system.interface import System
 from crosswind.system.raft import Raft
 from crosswind.system.servers import External
-from crosswind.system.spelling import UNKNOWN, is_close, is_used
+from crosswind.system.spelling import UNKNOWN, is_called_on_self, is_close, is_used
 from crosswind.system.sql.client import SqlClient
 from crosswind.system.sql.schema_changes import SCHEMA_CHANGES, change_schema
 
@@ -106,6 +106,7 @@ class Description:
     promote: Hook | None = None
     close: Hook | None = None
     version_of: Hook | None = None
+    state: Hook | None = None
 
     @classmethod
     def of(cls, system: object) -> Description:
@@ -113,7 +114,11 @@ class Description:
         if isinstance(system, Description):
             return system
         attributes: dict[str, Any] = {}
+        # Earlier releases did not read `state`, so a class may use that name for something else.
+        has_state = _has_state_method(system) and not is_called_on_self("state", _class_of(system))
         for name in KNOWN:
+            if name == "state" and not has_state:
+                continue
             value = getattr(system, name, None)
             if value is not None:
                 attributes[name] = value
@@ -180,6 +185,11 @@ class Description:
     def has_clouds(self) -> bool:
         """Return whether the class places its nodes, or sets their distance. It may use `clouds` for something else."""
         return isinstance(self.clouds, Mapping) or self.round_trip_ms is not None
+
+    @property
+    def has_state_helper(self) -> bool:
+        """Return whether the class has a method `state(node)` for its own use."""
+        return self.state is None and _has_state_method(self.source)
 
     @property
     def has_members(self) -> bool:
@@ -276,6 +286,21 @@ def is_package(name: str) -> bool:
     return spec is not None and spec.origin is not None
 
 
+def _has_state_method(system: object) -> bool:
+    """Return whether `state` is a method that takes one node. This evaluates no property of that name."""
+    method = inspect.getattr_static(system, "state", None)
+    function = method.__func__ if isinstance(method, staticmethod | classmethod) else method
+    actions = getattr(system, "maintenance", ())
+    if not inspect.isfunction(function) or (isinstance(actions, Collection) and "state" in actions):
+        return False
+    arguments = ["node"] if isinstance(method, staticmethod) else ["self", "node"]
+    try:
+        inspect.signature(function).bind(*arguments)
+    except TypeError:
+        return False
+    return True
+
+
 def _is_sql(client: object) -> bool:
     return isinstance(client, type) and issubclass(client, SqlClient) and client._is_managed
 
@@ -337,7 +362,8 @@ def _misspelled(
 def _intended_name(name: str, value: object, candidates: Iterable[str], *, methods_only: bool) -> str | None:
     """Return the first candidate that is spelled almost like `name`, and that takes a value like `value`."""
     for candidate in candidates:
-        if not is_close(name, candidate):
+        # Many classes have a `stats` or a `status` of their own.
+        if candidate == "state" or not is_close(name, candidate):
             continue
         has_right_type = _is_method(value) if methods_only else _has_type_of(value, candidate)
         if has_right_type:

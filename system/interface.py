@@ -298,6 +298,9 @@ class System:
         def leads(self, node: Node, /) -> object:
             """Return whether the node leads. With this and `failover_s`, faults aim at leaders."""
 
+        def state(self, node: Node, /) -> object:
+            """Return `(applied index, data or a digest)` of this node alone. At equal indices, all must agree."""
+
         def settled(self, nodes: list[Node], /) -> object:
             """Return True when no accepted work is left, such as queued jobs."""
 

@@ -83,6 +83,17 @@ def is_used(name: str, kinds: Iterable[type]) -> bool:
 
 
 @cache
+def is_called_on_self(name: str, kind: type) -> bool:
+    """Return whether a method of this class or of its bases reads `self.NAME`."""
+    for base in kind.__mro__:
+        for method in filter(inspect.isfunction, vars(base).values()):
+            with contextlib.suppress(OSError):  # it has no source
+                if re.search(rf"\bself\.{name}\b", inspect.getsource(method)):
+                    return True
+    return False
+
+
+@cache
 def _attributes_read(module: str) -> set[str]:
     with contextlib.suppress(KeyError, OSError, TypeError, SyntaxError):  # it has no source
         nodes = ast.walk(ast.parse(inspect.getsource(sys.modules[module])))

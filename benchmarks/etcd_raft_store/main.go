@@ -17,8 +17,8 @@ var (
 	id            = flag.Uint64("id", 0, "this node's position among the arguments, from 1")
 	raftAddress   = flag.String("raft", "", "where to listen for other nodes")
 	clientAddress = flag.String("http", "", "where to listen for clients")
-	snapshotEvery = flag.Uint64("snapshot-every", 100, "how many entries are applied between two snapshots")
-	keptEntries   = flag.Uint64("kept-entries", 50, "how many entries before a snapshot are kept for slow followers")
+	snapshotEvery = flag.Uint64("snapshot-every", 50, "how many entries are applied between two snapshots")
+	keptEntries   = flag.Uint64("kept-entries", 30, "how many entries before a snapshot are kept for slow followers")
 )
 
 // The arguments are the Raft addresses of all nodes. The data is in the current directory.

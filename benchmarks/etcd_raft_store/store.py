@@ -16,6 +16,7 @@ PROGRAM = Path(__file__).resolve().with_name("store")
 
 
 class EtcdRaftStore(crosswind.System):
+    raft = crosswind.Raft()
     ports = {"http": 7000, "raft": 7001}
     failover_s = 1.0
     requires = {str(PROGRAM): f"go build -C {PROGRAM.parent} -trimpath -o store"}

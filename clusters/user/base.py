@@ -142,6 +142,12 @@ class Described(ABC):
             capabilities.add("elections")
         if description.raft is not None and cls.reads_traffic and cls.holds_traffic:
             capabilities.add("raft")
+        if description.state is not None:
+            capabilities.add("state")
+        # Those faults end and start nodes several times in one step, without an operator's help.
+        heals_itself = description.has_replicas and description.recover is None
+        if heals_itself and "points" in cls.capabilities:
+            capabilities.add("catch-up")
         if description.has_actions:
             capabilities.add("maintenance")
         return cls.capabilities | capabilities

@@ -24,6 +24,9 @@ class HasPoints(Described, HasDisks):
     async def arm_points(self, nodes: Sequence[str], *, only: str = "", skip: Sequence[str] = ()) -> None:
         await asyncio.gather(*(self.disks.arm(node, [only] if only else None, but=skip) for node in nodes))
 
+    async def arm_call(self, node: str, point: str, nth: int) -> None:
+        await self.disks.arm(node, [point], nth=nth)
+
     async def at_points(self, nodes: Sequence[str], within_s: float) -> dict[str, str]:
         points = await asyncio.gather(*(self.disks.reached(node, within_s) for node in nodes))
         return {node: point for node, point in zip(nodes, points, strict=True) if point}

@@ -18,6 +18,7 @@ from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.clusters.user.backends.machines import SshCluster
 from crosswind.clusters.user.backends.running import RunningCluster
 from crosswind.nemesis import nemesis
+from crosswind.nemesis.disk.catching_up.follower import CanCatchUp
 from crosswind.nemesis.disk.lasting_rot import CanDamage
 from crosswind.nemesis.operator.maintenance import CanMaintain
 from crosswind.nemesis.operator.upgrade import CanUpgrade
@@ -71,6 +72,8 @@ CLAIMS = (
     Claim[nemesis.CanLosePower]("power", *_WITH_FILES),
     Claim[nemesis.CanHoldSyncs]("hold-sync", LocalCluster, DockerCluster),
     Claim[nemesis.CanCrashAtPoints]("points", SystemCluster),
+    Claim[CanCatchUp]("catch-up", SystemCluster),
+    Claim[nemesis.Cluster]("state", *_USER_CLUSTERS),
     Claim[nemesis.CanHarmDisks]("disk disk-log", SimCluster),
     Claim[nemesis.CanHarmFiles]("disk disk-files", *_WITH_FILES),
     Claim[CanDamage]("disk-files", *_WITH_FILES),

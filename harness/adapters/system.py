@@ -36,6 +36,7 @@ from crosswind.harness.adapters.backends import (
 from crosswind.harness.adapters.user_run import UserClients, UserPhases
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.load_phases import AroundLoad
+from crosswind.harness.clients.replicas import Replicas
 from crosswind.harness.clock import Clock
 from crosswind.harness.defaults import DEFAULT_NEMESES, DEFAULT_WORKLOADS, NODES
 from crosswind.harness.errors import PlanError, RehearsalError, known
@@ -145,6 +146,7 @@ class UserSystem(System[Described]):
         self.has_replicas = bool(has_replicas)
         self.declares_raft = self.description.raft is not None
         self.stall_limit_s = self.options.catch_up_s if self.declares_raft else 0.0
+        self.declares_state = self.description.state is not None
         self.not_promised = self.options.not_promised
 
         self.has_sql = self.description.has_sql
@@ -365,6 +367,8 @@ class UserSystem(System[Described]):
                 continue
             if "elections" in NEMESES[name].needs and not self.description.has_leaders:
                 condition = " without the method `leads`"
+            elif "state" in NEMESES[name].needs and not self.declares_state:
+                condition = " without the method `state`"
             elif name in self._nemeses_on(HOSTS):
                 condition = " without --network=hosts"
             else:
@@ -561,6 +565,7 @@ class UserSystem(System[Described]):
             REHEARSAL_DEADLINE_S * self.pace,
             unexpected_errors,
             load.plan.budget,
+            Replicas(cluster, load),
         )
 
     def mistake(self, crash: BaseException) -> BaseException:

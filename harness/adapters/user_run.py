@@ -15,6 +15,7 @@ from crosswind.clusters.user.clients.client import is_async
 from crosswind.clusters.user.clients.unexpected import UnexpectedErrors
 from crosswind.harness.clients.client_processes import ClientProcesses
 from crosswind.harness.clients.load_phases import AroundLoad
+from crosswind.harness.clients.replicas import Replicas
 from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.protocols import Client, Clients, Slot
 from crosswind.nemesis.in_force import in_force
@@ -74,15 +75,19 @@ class UserPhases:
         rehearsal_timeout_s: float,
         unexpected_errors: UnexpectedErrors,
         budget: TimeBudget | None,
+        replicas: Replicas,
     ) -> None:
         self._cluster = cluster
         self._around = around
         self._rehearsal_timeout_s = rehearsal_timeout_s
         self._unexpected_errors = unexpected_errors
         self._budget = budget
+        self._replicas = replicas
         self._has_waited_in_vain = False  # `settled` has had its full time, and is still false.
 
     async def begin(self) -> None:
+        in_force(self._cluster).replicas = self._replicas
+        await self._replicas.before_writes()
         rehearsal = asyncio.create_task(self._around.begin(self._rehearsal_timeout_s))
         try:
             while not rehearsal.done():
@@ -92,6 +97,7 @@ class UserPhases:
             rehearsal.cancel()
             await asyncio.wait([rehearsal])
         rehearsal.result()
+        await self._replicas.before_faults()
 
     async def after_step(self) -> None:
         await self._cluster.recover(lambda: in_force(self._cluster).silenced)
@@ -124,8 +130,11 @@ class UserPhases:
 
     async def end(self, *, recovered: bool) -> RunFacts:
         self._unexpected_errors.stop_tolerating()
-        if not recovered:
-            return {}
+        facts = await self._final_reads() if recovered else {}
+        await self._replicas.at_end(recovered=recovered)
+        return facts
+
+    async def _final_reads(self) -> RunFacts:
         if self._budget and self._has_waited_in_vain:
             # Missing data has already had several times `catch_up_s` to appear.
             return await self._around.end(max_repeat_s=self._budget.max_waiting_s(time.monotonic()))

@@ -59,6 +59,9 @@ class Load:
     besides: async functions that run alongside the clients. Each gets an event, and stops when that event is set
     last_write: the value of the last acknowledged write, or None
     rests:   whether the clients begin no operations, because a scenario has taken over
+    holds:   how many comparisons of replicas need the clients to rest too
+    hurries: whether a client begins its next operation right after a success. write_count: the acknowledged writes
+    observers: like `besides`, but they use no client, and always run on the event loop
     commits: what the final reads must show, if the consistency model does not demand it
     """
 
@@ -78,6 +81,10 @@ class Load:
         self.besides: list[Callable[[asyncio.Event], Work]] = []
         self.recovered = False
         self.rests = False
+        self.holds = 0
+        self.hurries = False
+        self.write_count = 0
+        self.observers: list[Callable[[asyncio.Event], Work]] = []
         self._resting_slots: set[int] = set()
         self.last_write: Value = None
         self.commits: Commits | None = None
@@ -156,6 +163,8 @@ class Load:
                 for other_load in self.loads[1:]:
                     other_load.meter = self.meter
                     group.create_task(other_load._run_clients(stop, stopped))
+                for observer in self.observers:
+                    group.create_task(observer(stop))
                 await self._run_clients(stop, stopped)
         finally:
             stopped.cancel()
@@ -303,7 +312,7 @@ class Load:
             probes["read"] = partial(_constant, read)
         return probes
 
-    async def _run_slot(self, slot: Slot, stop: asyncio.Event) -> None:  # noqa: PLR0912
+    async def _run_slot(self, slot: Slot, stop: asyncio.Event) -> None:  # noqa: PLR0912, PLR0915
         """Run one client process after another in this slot. Each ends when an operation's outcome is unknown.
 
         This is the hot loop of a run, so its steps are not split into further methods.
@@ -338,7 +347,7 @@ class Load:
                         due_s = await self._until_due_or_rush(due_s, stop)
                     elif due_s > now_s() and not stop.is_set():
                         await self._pause(due_s - now_s())
-                    if self.rests:
+                    if self.rests or self.holds:
                         await self._rest(slot, stop)
                     if stop.is_set():
                         await self._run_closing_operation(client, slot, process)
@@ -364,6 +373,8 @@ class Load:
                     back_off_s = 0.0 if completion.type == "ok" else self._back_off_s(client, completion)
                     if back_off_s:
                         due_s = max(due_s, now_s() + back_off_s)
+                    elif self.hurries and completion.type == "ok":
+                        due_s = now_s()
                     if meter is not None:
                         meter.note(slot.number, woke_ns, invocation, completion, back_off_s)
                     if completion.type == "info":
@@ -376,7 +387,7 @@ class Load:
 
     async def _rest(self, slot: Slot, stop: asyncio.Event) -> None:
         self._resting_slots.add(slot.number)
-        while self.rests and not stop.is_set():
+        while (self.rests or self.holds) and not stop.is_set():
             await self._pause(REST_POLL_S)
         self._resting_slots.remove(slot.number)
 
@@ -496,6 +507,7 @@ class Load:
         completion = record(process, "ok", recorded_f, result, client.node, None, client.index, flush=flush)
         if f == workload.write:
             self.last_write = recorded_value
+            self.write_count += 1
         if self.commits:
             self.commits.note(invocation.index, result, process, completion.index)
         return invocation, completion

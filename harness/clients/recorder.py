@@ -34,6 +34,7 @@ class Recorder:
     ops:    the operations, unless they are written to a file. length: how many were recorded
     acting: how many faults are being injected or healed right now
     faults: how many faults are active. fault_steps: how many operations the nemesis has recorded
+    heals:  how many faults have ended
     rush_until_ns: until when the clients of `Plan.rushing` hurry. commits: their successful writes
     counts: the number of completed client operations of each type
     outcomes: the same operations, counted by the outcome that reports show
@@ -48,6 +49,7 @@ class Recorder:
     def __post_init__(self) -> None:
         self.length = len(self.ops)
         self.acting = self.faults = self.fault_steps = 0
+        self.heals = 0
         self.rush_until_ns = self.commits = 0
         self.writes = 0
         self._last_heal_ns: int | None = None
@@ -148,6 +150,7 @@ class Recorder:
             self.rush()
             self._last_heal_ns = self.now_ns()
             self.faults -= 1
+            self.heals += 1
         self.fault_steps += 1
         with contextlib.suppress(RecordError):
             self.record(NEMESIS, kind, name, value, error=error)

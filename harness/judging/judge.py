@@ -30,6 +30,7 @@ from crosswind.checkers.runs.leaderships import failovers
 from crosswind.checkers.runs.leftovers import possible_leftovers
 from crosswind.checkers.runs.progress import can_fail_over, workload_progress
 from crosswind.checkers.runs.refused_cas import with_refused_cas
+from crosswind.checkers.runs.replicas import why_not_compared
 from crosswind.checkers.runs.stale_reads import (
     OF_FRESH_READS,
     may_be_stale,
@@ -117,6 +118,10 @@ def _checker_names(run: Run, *, has_parts: bool) -> set[str]:
 
     if run.history.facts.get("logs"):  # The system's class names log files or patterns.
         names.add("logs")
+    if "replicas" in run.history.facts and not why_not_compared(run.history):
+        names.add("replicas")
+    if run.history.facts.get("tested_catching_up"):
+        names.add("catch-up")
     if (
         "timing" in run.history.facts and "committed-log" in names
     ):  # Other workloads read nothing at the nodes.
@@ -216,6 +221,7 @@ def _with_warnings(verdicts: list[Verdict], history: History) -> list[Verdict]:
         possible_leftovers(history.facts) if outcome is Validity.NO else "",
         shortfall(history.facts),
         overrun(history.facts),
+        why_not_compared(history),
         *history.facts.get("misspelled", ()),
         *about_deletes(history, verdicts),
     ]

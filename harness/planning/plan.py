@@ -49,6 +49,7 @@ from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
 from crosswind.nemesis.pairs import Pair, kinds_in
 from crosswind.nemesis.raft.fault import Scenarios
+from crosswind.nemesis.replicas import ReplicaFault
 from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import CHECK, LoadError, Reference, is_own, load, name_of
@@ -402,6 +403,8 @@ class Plan:
             return playable_scenarios(
                 nemesis, self.subject.not_promised, self.pace, is_simulated=self.cluster == SIMULATOR
             )
+        if isinstance(nemesis, ReplicaFault) and self._has_one_untimed_fault:
+            return nemesis.once()
         return nemesis
 
     @property
@@ -478,13 +481,17 @@ class Plan:
         return "time_limit_s" not in self.not_given
 
     @property
-    def ends_with_proof(self) -> bool:
-        """Return whether the run plays one scenario on a user's system, once. It then ignores `length_s`."""
+    def _has_one_untimed_fault(self) -> bool:
         has_own_timing = self.has_time_limit or self.schedule is not None or self.back_to_back
-        if has_own_timing or self.system == ORCHESTRATOR or len(self.nemeses) > 1:
+        return not has_own_timing and self.system != ORCHESTRATOR and len(self.nemeses) == 1
+
+    @property
+    def ends_with_proof(self) -> bool:
+        """Return whether the run plays one scenario or one list of cases, once. It then ignores `length_s`."""
+        if not self._has_one_untimed_fault:
             return False
         (fault,) = self.faults().values()
-        return isinstance(fault, Scenarios) and not fault.does.mixes
+        return isinstance(fault, Scenarios | ReplicaFault) and not fault.does.mixes
 
     @property
     def length_s(self) -> float:
@@ -624,6 +631,7 @@ class Planner(Protocol):
     has_sql:      whether the system uses the SQL client
     declares_raft: whether the system's class has its Raft messages checked
     stall_limit_s: how long a user's Raft may acknowledge no write although it has a quorum; 0 for other systems
+    declares_state: whether it has the method `state`
     not_promised: the faults that the system does not promise to survive
     """
 
@@ -632,6 +640,7 @@ class Planner(Protocol):
     has_sql: bool = False
     has_replicas: bool = True
     declares_raft: bool = False
+    declares_state: bool = False
     stall_limit_s: float = 0.0
     not_promised: Sequence[str] = ()
     max_value_bytes: int = 0

@@ -1,0 +1,165 @@
+"""Checks that replicas had the same state at the same index.
+
+States may be large and secret, so the run compares them itself (harness/clients/replicas.py), and stores the result.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from crosswind._raft_messages import InstallSnapshot
+from crosswind.checkers.history import History
+from crosswind.checkers.run_facts import ReplicaDifference, ReplicaFacts, ReplicaSide
+from crosswind.checkers.verdict import Anomaly, Verdict, conclude
+from crosswind.checkers.words import count, listed, seconds
+
+NAME = "replicas"
+KIND = "replicas-differ"
+_MAX_FAULTS_NAMED = 3
+
+
+def why_not_compared(history: History) -> str | None:
+    """Return why this checker does not apply to a run whose class has a `state`."""
+    facts = history.facts.get("replicas")
+    if facts is None:
+        return None
+    if unusable := facts.get("unusable"):
+        return f"replicas were not compared by `state`: {unusable}"
+    is_alone = len(history.facts.get("nodes", ())) == 1
+    if is_alone and not facts["across_restarts"] and "difference" not in facts:
+        return "the `state` of a single node is compared only across a restart; use --nemesis=idle-restart"
+    return None
+
+
+def replicas(history: History) -> Verdict:
+    """Check that no two states differed at the same index, and that some were compared."""
+    facts = history.facts.get("replicas")
+    if facts is None:
+        return conclude(NAME, "", vacuous=["the system's class has no method `state`"])
+
+    anomalies = []
+    vacuous = []
+    warnings = []
+    summary = _summary(history, facts)
+    if difference := facts.get("difference"):
+        time_ns = max(side["time_ns"] for side in difference["sides"])
+        message = _describe(history, difference)
+        if damage := _damage_before(history, time_ns):
+            summary += f", until {damage} changed a node's files"
+            warnings.append(f"not judged, since {damage} had changed a node's files: {message}")
+        else:
+            anomalies.append(Anomaly(KIND, message, time_ns=time_ns))
+    elif reason := _why_vacuous(facts):
+        vacuous.append(reason)
+    else:
+        for node in facts.get("missed_at_end", ()):
+            problem = facts.get("problems", {}).get(node, "no other state had its index")
+            warnings.append(f"the `state` of {node} was not compared at the end: {problem}")
+    return conclude(NAME, summary, anomalies=anomalies, vacuous=vacuous, warnings=warnings)
+
+
+def _summary(history: History, facts: ReplicaFacts) -> str:
+    counts = [times for times in facts["agreed"].values() if times]
+    summary = f"{count(sum(counts), 'state')} of {count(len(counts), 'node')} agreed at equal indices"
+    if facts["across_restarts"]:
+        summary += f", {facts['across_restarts']:,} of them across a restart"
+    if fault_count := len(list(history.faults())):
+        summary += f"; compared after {facts.get('after_faults', 0)} of {count(fault_count, 'fault')}"
+    return summary
+
+
+def _why_vacuous(facts: ReplicaFacts) -> str | None:
+    is_compared = any(facts["agreed"].values())
+    if problems := facts.get("problems"):
+        node = min(problems)
+        detail = f"`state` of {node}: {problems[node]}"
+    elif not facts.get("index_grew"):
+        detail = "the index never grew; let `state` return that of the last applied entry"
+    else:
+        detail = "let `state` return an index that all replicas count alike"
+    if not is_compared:
+        return f"no two states were compared at an equal index; {detail}"
+    if not facts.get("data_changed"):
+        return "the data of `state` never changed; let it return what the clients write, or a digest of that"
+    return None
+
+
+def _damage_before(history: History, time_ns: int) -> str | None:
+    """Return a fault that changed a node's files behind its back. A snapshot may carry such damage to any node."""
+    for fault in history.faults():
+        is_silent_damage = "data" in fault.does.harms and "disks" not in fault.does.harms
+        if is_silent_damage and fault.inject_ns <= time_ns:
+            return fault.nemesis
+    return None
+
+
+def _describe(history: History, difference: ReplicaDifference) -> str:
+    sides = difference["sides"]
+    by_group = defaultdict(list)
+    for side in sides:
+        by_group[side["group"]].append(side)
+    groups = sorted(by_group.values(), key=len)
+
+    values = []
+    for group in groups:
+        names = list(dict.fromkeys(_name(side, sides) for side in group))
+        values.append(f"{listed(names)} {'has' if len(names) == 1 else 'have'} {group[0]['value']}")
+    subject = f"differ first at the key {difference['key']}" if difference["key"] else "differ"
+    sentences = [f"At index {difference['index']} the states {subject}: {'; '.join(values)}"]
+
+    # The largest group is probably right, if there is only one of its size.
+    suspects = groups[:-1] if len(groups[-1]) > len(groups[-2]) else groups
+    latest = {side["node"]: side for side in sides if any(side in group for group in suspects)}
+    pasts = {node: _past(history, side) for node, side in latest.items()}
+    sentences += filter(None, pasts.values())
+    if untouched := [node for node, past in pasts.items() if past is None]:
+        has_agreed = any(latest[node]["agreed_ns"] is not None for node in untouched)
+        since = "the states last agreed" if has_agreed else "the start"
+        sentences.append(f"No fault or restart has hit {listed(untouched)} since {since}")
+    return ". ".join(sentences)
+
+
+def _name(side: ReplicaSide, sides: Sequence[ReplicaSide]) -> str:
+    """Name a node, and if it disagrees with itself, the time."""
+    for other in sides:
+        if other["node"] == side["node"] and other["group"] != side["group"]:
+            when = "before" if side["boot"] < other["boot"] else "after"
+            return f"{side['node']} {when} its restart"
+    return side["node"]
+
+
+def _past(history: History, side: ReplicaSide) -> str | None:
+    """Say what has happened to a node since its state last agreed with another, or return None if nothing has."""
+    node = side["node"]
+    since_ns = side["agreed_ns"] or 0
+    until_ns = side["time_ns"]
+    events = []
+    if side["restarts"] > 0:
+        events.append("restarted" if side["restarts"] == 1 else f"restarted {side['restarts']} times")
+
+    snapshots = [
+        message.body.last_included_index
+        for message, _ in (history.raft.messages if history.raft else ())
+        if isinstance(message.body, InstallSnapshot)
+        and message.receiver == node
+        and since_ns <= message.seen_ns <= until_ns
+    ]
+    if snapshots:
+        events.append(f"was sent a snapshot up to index {snapshots[-1]}")
+
+    faults = [
+        f"{fault.nemesis} (step {fault.step})"
+        for fault in history.faults()
+        if node in fault.nodes and fault.inject_ns <= until_ns and since_ns <= (fault.healed_ns or until_ns)
+    ]
+    if len(faults) > _MAX_FAULTS_NAMED:
+        faults[:-_MAX_FAULTS_NAMED] = [count(len(faults) - _MAX_FAULTS_NAMED, "earlier fault")]
+    if faults:
+        events.append(f"was hit by {listed(faults)}")
+
+    if not events:
+        return None
+    if side["agreed_ns"] is None:
+        return f"Since the start, {node} {listed(events)}"
+    return f"In the {seconds(until_ns - since_ns)} since {node} last agreed, it {listed(events)}"

@@ -1,0 +1,102 @@
+"""Compares the states that replicas had at equal indices. It does no I/O, and reads no clock."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from crosswind.checkers.run_facts import ReplicaFacts, ReplicaSide
+from crosswind.harness.clients.states import State, first_difference
+
+# How many states of each node are kept, for a node that reaches their index later. Each costs its size in memory.
+KEPT_STATES = 3
+
+
+@dataclass(eq=False)
+class Sample:
+    """The state of one node.
+
+    boot:    how often the node had been started
+    version: that of its program. Two versions may show the same data differently, so they are not compared
+    """
+
+    node: str
+    boot: int
+    time_ns: int
+    state: State
+    version: str = ""
+
+
+class Comparison:
+    """The recent states of all replicas. It keeps `facts` up to date, until the first difference."""
+
+    def __init__(self) -> None:
+        self.facts: ReplicaFacts = {"agreed": {}, "across_restarts": 0}
+        self._recent: defaultdict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=KEPT_STATES))
+        self._last_agreed: dict[str, Sample] = {}
+
+    def add(self, samples: Sequence[Sample]) -> set[str]:
+        """Compare samples with each other and with earlier ones. Return the nodes whose sample had a counterpart."""
+        for sample in samples:
+            self._keep(sample)
+        # An index that writes do not raise counts something else, such as terms.
+        if not self.facts.get("index_grew"):
+            return set()
+        return {sample.node for sample in samples if "difference" not in self.facts and self._compare(sample)}
+
+    def _keep(self, sample: Sample) -> None:
+        self.facts["agreed"].setdefault(sample.node, 0)
+        recent = self._recent[sample.node]
+        if recent:
+            previous = recent[-1]
+            if sample.state.applied > previous.state.applied:
+                self.facts["index_grew"] = True
+            if sample.state.data != previous.state.data:
+                self.facts["data_changed"] = True
+            if sample.boot == previous.boot and sample.state.applied == previous.state.applied:
+                recent.pop()
+        recent.append(sample)
+
+    def _compare(self, sample: Sample) -> bool:
+        at_index = [
+            other
+            for recent in self._recent.values()
+            for other in recent
+            if other.state.applied == sample.state.applied and other.version == sample.version
+        ]
+        if len(at_index) == 1:
+            return False
+        if any(other.state != sample.state for other in at_index):
+            self._record_difference(at_index)
+            return True
+
+        for other in at_index:
+            other.state = sample.state  # Equal states need only one copy.
+        last_agreed = self._last_agreed.get(sample.node)
+        is_new_boot = last_agreed is None or last_agreed.boot != sample.boot
+        if is_new_boot and any(other.node == sample.node and other.boot != sample.boot for other in at_index):
+            self.facts["across_restarts"] += 1
+        self.facts["agreed"][sample.node] += 1
+        self._last_agreed[sample.node] = sample
+        return True
+
+    def _record_difference(self, samples: Sequence[Sample]) -> None:
+        states = [sample.state.data for sample in samples]
+        key, values = first_difference(states)
+        sides: list[ReplicaSide] = []
+        for sample, value in zip(samples, values, strict=True):
+            agreed = self._last_agreed.get(sample.node)
+            sides.append(
+                {
+                    "node": sample.node,
+                    "boot": sample.boot,
+                    "time_ns": sample.time_ns,
+                    "group": states.index(sample.state.data),
+                    "value": value,
+                    "agreed_ns": agreed.time_ns if agreed else None,
+                    "restarts": sample.boot - (agreed.boot if agreed else 1),
+                }
+            )
+        index = "/".join(map(str, samples[0].state.applied))
+        self.facts["difference"] = {"index": index, "key": key, "sides": sides}

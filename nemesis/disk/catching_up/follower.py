@@ -1,0 +1,157 @@
+"""One follower during one step: it falls behind, catches up, and is then needed by the majority."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from typing import Protocol
+
+from crosswind._polling import until
+from crosswind._raft_messages import InstallSnapshot
+from crosswind.nemesis.disk.catching_up.survey import Moment
+from crosswind.nemesis.evidence import not_gone
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import CanCrashAtPoints, CanReset
+from crosswind.nemesis.raft.ports import Parcel, RaftLinks
+from crosswind.nemesis.replicas import replicas_of
+from crosswind.nemesis.targets import find_leader, links_of
+
+POLL_S = 0.05
+
+
+class CanCatchUp(CanCrashAtPoints, CanReset, Protocol):
+    """A cluster with the capability "catch-up". `raft_links` also needs the capability "raft"."""
+
+    @property
+    def raft_links(self) -> RaftLinks: ...
+
+    async def arm_call(self, node: str, point: str, nth: int) -> None:
+        """Make the node stop when it reaches this crash point for the nth time from now."""
+
+
+class NodeFailed(Exception):
+    """Raised if a node does not end, or does not come up again. No further fault may follow."""
+
+
+class Follower:
+    """The steps that the `catch-up` faults are made of.
+
+    peers:     the other voters
+    snapshots: how many messages with a snapshot were sent to the node in the last `watching_snapshots`
+    """
+
+    def __init__(self, cluster: CanCatchUp, step_number: int, node: str, peers: Sequence[str]) -> None:
+        self.node = node
+        self.peers = peers
+        self.snapshots = 0
+        self._cluster = cluster
+        self._step_number = step_number
+        self._in_force = in_force(cluster)
+        self._replicas = replicas_of(cluster)
+        self._down: list[str] = []
+        self._starting: list[str] = []
+
+    async def calls(self, node: str) -> Counter[str]:
+        """Return how often a node has reached each crash point in this run."""
+        return Counter((await self._cluster.points_seen())[node])
+
+    async def end(self, nodes: Sequence[str], *, cut_power: bool = False) -> None:
+        self._down += nodes
+        self._starting = [node for node in self._starting if node not in nodes]
+        self._in_force.silence(nodes, "down")
+        if cut_power:
+            reports = await self._cluster.cut_power(nodes, None)
+        else:
+            reports = await self._cluster.kill(nodes, lose_unsynced=False)
+        if complaints := not_gone(reports, nodes):
+            raise NodeFailed(complaints[0])
+        self._in_force.begin_span(self._step_number, self._down, "dead")
+
+    async def launch(self, nodes: Sequence[str]) -> None:
+        """Start nodes, and do not wait for them."""
+        self._in_force.end_span(self._step_number)
+        self._down = [node for node in self._down if node not in nodes]
+        self._starting += nodes
+        await self._cluster.launch(nodes)
+
+    async def restore(self) -> None:
+        """Start all nodes that this step has ended, and wait until they are ready. Raises NodeFailed."""
+        await self._cluster.leave_points([self.node])
+        await self.launch(self._down)
+        nodes = self._starting
+        self._starting = []
+        refusals = await self._cluster.refusals(nodes)
+        self._in_force.hear([node for node in nodes if node not in refusals], "down")
+        if refusals:
+            raise NodeFailed("; ".join(refusals.values()))
+
+    async def start_until(self, moment: Moment, within_s: float) -> bool:
+        """Start the node, and return whether its disk holds it at this moment."""
+        await self._cluster.arm_call(self.node, moment.point, moment.nth)
+        await self.launch([self.node])
+        return bool(await self._cluster.at_points([self.node], within_s))
+
+    async def reset_connections(self) -> int:
+        reports = await self._cluster.reset(links_of(self.node, self.peers))
+        return sum(report.get("reset_connections", 0) for report in reports.values())
+
+    @contextlib.asynccontextmanager
+    async def watching_snapshots(self, *, broken: Sequence[int] = ()) -> AsyncIterator[None]:
+        """Count the snapshots to the node, if messages are read. broken: the numbers of those that must not arrive"""
+
+        def on_parcel(parcel: Parcel) -> None:
+            has_snapshot = any(
+                isinstance(message.body, InstallSnapshot) and message.receiver == self.node
+                for message in parcel.messages
+            )
+            if has_snapshot:
+                self.snapshots += 1
+            if has_snapshot and self.snapshots in broken:
+                parcel.reset_connection()
+            else:
+                parcel.release()
+
+        self.snapshots = 0
+        async with contextlib.AsyncExitStack() as stack:
+            if "raft" in self._cluster.capabilities:
+                stack.push_async_callback(self._cluster.raft_links.stop_intercepting)
+                await self._cluster.raft_links.intercept(on_parcel)
+            yield
+
+    async def join_bare_majority(self) -> bool:
+        """End all nodes that a majority with this one can spare. Return whether a write then succeeds in time."""
+        clients = self._in_force.clients
+        assert clients is not None
+        leader = await find_leader(self._cluster, self.peers)
+        followers = [peer for peer in self.peers if peer != leader]
+        await self.end(followers[: len(self.peers) // 2])
+
+        async def write() -> bool:
+            for node in [*self.peers, self.node]:
+                if node not in self._down and await clients.write(node):
+                    return True
+            return False
+
+        return await until(write, self._replicas.catch_up_s, POLL_S, what=f"a write that needs {self.node}")
+
+    async def serve_read(self) -> bool:
+        """Read at the node, after `join_bare_majority`. Return whether it has answered.
+
+        If it refuses as a follower, the spared nodes replace the others. It then has the longest log, and must lead.
+        """
+        clients = self._in_force.clients
+        assert clients is not None
+        has_read = asyncio.Event()
+        if await clients.read(self.node, has_read.set):
+            return True
+        spared = list(self._down)
+        others = [peer for peer in self.peers if peer not in spared]
+        if not has_read.is_set() or len(spared) < len(others):
+            return False
+        await self.end(others)
+        await self.launch(spared)
+        return await until(
+            lambda: clients.read(self.node), self._replicas.catch_up_s, POLL_S, what=f"a read at {self.node}"
+        )
