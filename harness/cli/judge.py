@@ -150,7 +150,9 @@ def _print_json(judged_run: Run, seconds: float, *, certificate: bool) -> None:
 def _print_text(judged_run: Run, options: argparse.Namespace) -> None:
     """Print the verdicts, and then each checker's warnings and, with --explain, its anomalies in detail."""
     from crosswind.reports.listed import explained
+    from crosswind.reports.measure import measure
     from crosswind.reports.terminal.text import raft_lines, verdict_lines
+    from crosswind.reports.write_gap import TITLE, longest_write_gap
 
     if len(options.files) > 1:
         print(judged_run.path)
@@ -168,6 +170,8 @@ def _print_text(judged_run: Run, options: argparse.Namespace) -> None:
             )
         if lines:
             print(f"{verdict.name}:", *map(files.printable, lines), sep="\n")
+    if gap := longest_write_gap(measure(judged_run.history)):
+        print(f"{TITLE}: {gap}")
     for line in raft_lines(judged_run):
         print(line)
 

@@ -11,6 +11,7 @@ from crosswind.checkers.raft.situations import added_up
 from crosswind.reports.passing import Guarantee, describe_situations, outcome_meanings
 
 MIN_WIDTH = 60
+_MAX_WRITE_GAPS = 4
 
 
 def legend(rows: Sequence[Mapping[str, Any]], width: int) -> list[str]:
@@ -21,6 +22,23 @@ def legend(rows: Sequence[Mapping[str, Any]], width: int) -> list[str]:
     return [
         line for outcome, meaning in meanings.items() for line in _wrapped(f"{outcome}: ", meaning, width)
     ]
+
+
+def write_gaps(rows: Sequence[Mapping[str, Any]], width: int) -> list[str]:
+    """Give each run's longest time without a successful write. Of many runs, give only the longest."""
+    from crosswind.reports.write_gap import TITLE, WriteGap  # with numpy
+
+    gaps = sorted(
+        ((WriteGap(*row["write_gap"]), row["run"]) for row in rows if row.get("write_gap")), reverse=True
+    )
+    if not gaps:
+        return []
+    longest, its_run = gaps[0]
+    if len(rows) == 1:
+        return _paragraph(f"{TITLE}: {longest}", width)
+    if len(gaps) > _MAX_WRITE_GAPS:
+        return _paragraph(f"{TITLE} in {len(gaps)} runs ({its_run}): {longest}", width)
+    return [f"{TITLE}:", *(line for gap, run in gaps for line in _wrapped(f"  {run}: ", str(gap), width))]
 
 
 def what_held(rows: Sequence[Mapping[str, Any]], width: int) -> list[str]:

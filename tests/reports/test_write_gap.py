@@ -7,6 +7,7 @@ import pytest
 from crosswind.checkers.history import FaultWindow, History, Op, in_order
 from crosswind.checkers.released_faults import released
 from crosswind.reports.measure import measure
+from crosswind.reports.terminal.passes import write_gaps
 from crosswind.reports.write_gap import longest_write_gap
 
 S = 10**9
@@ -51,3 +52,9 @@ def test_the_fault_is_named_and_a_scenario_rests_the_load(is_scenario, duration)
 
 def test_a_run_without_writes_has_none():
     assert gap_of([("read", 1, 2, "ok")]) is None
+
+
+def test_a_summary_lists_a_few_runs_and_the_worst_of_many():
+    rows = [{"run": f"r{number}", "write_gap": [number * S, "then"]} for number in range(1, 10)]
+    assert write_gaps(rows[:2], 80)[1:] == ["  r2: 2.00 s, then", "  r1: 1.00 s, then"]
+    assert write_gaps(rows, 80) == ["longest time without a successful write in 9 runs (r9): 9.00 s, then"]
