@@ -20,6 +20,8 @@ HEAL_AFTER_S = 0.01
 # configured, and would cost every system that has no snapshots.
 MANY_WRITES = 300
 WRITES_WITHIN_S = 8.0
+# A series that ends after its last case also ends after this time, which a system's pace stretches.
+ALL_CASES_WITHIN_S = 90.0
 
 
 class ReplicaFault(BaseNemesis):
@@ -30,16 +32,16 @@ class ReplicaFault(BaseNemesis):
 
     targets: tuple[str, ...] = (SERIES, "one")
     is_once = False
-    usual_time_s = 30.0
+    usual_time_s = 15.0
 
     def once(self) -> Self:
         nemesis = copy.copy(self)
         nemesis.is_once = True
-        nemesis.usual_time_s = 120.0  # This is only a limit now.
         return nemesis
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
-        window = (FIRST_S, round(setting.time_limit_s - CALM_AT_END_S, 3))
+        limit_s = ALL_CASES_WITHIN_S if self.is_once else setting.time_limit_s
+        window = (FIRST_S, round(limit_s - CALM_AT_END_S, 3))
         return steps(self.name, first, [window], [SERIES], lambda: self.draw_options(rng))
 
     async def heal(self, cluster: Cluster, step: Step) -> Evidence:

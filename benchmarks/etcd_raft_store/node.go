@@ -45,7 +45,7 @@ func startNode(id uint64, addresses []string) *Node {
 	n.raft = raft.RestartNode(&raft.Config{
 		ID:              id,
 		ElectionTick:    10,
-		HeartbeatTick:   1,
+		HeartbeatTick:   2,
 		Storage:         n.storage,
 		Applied:         n.applied,
 		MaxSizePerMsg:   1 << 20,

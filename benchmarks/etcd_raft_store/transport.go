@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -51,13 +52,34 @@ func (t *Transport) send(messages []raftpb.Message) {
 }
 
 func (t *Transport) deliver(queue <-chan raftpb.Message, url string) {
-	for message := range queue {
+	var waiting []raftpb.Message
+	for {
+		for len(waiting) == 0 || (len(queue) > 0 && len(waiting) < queueLength) {
+			waiting = append(waiting, <-queue)
+		}
+		message := waiting[0]
+		waiting = waiting[1:]
+		if isOutdated(message, waiting) {
+			continue
+		}
 		if !t.post(url, message) {
 			t.reportFailure(message)
 		} else if message.Type == raftpb.MsgSnap {
 			t.raft.ReportSnapshot(message.To, raft.SnapshotFinish)
 		}
 	}
+}
+
+// isOutdated reports whether a later message says all that this one does.
+// Leaving those out keeps a slow link from filling up with heartbeats.
+func isOutdated(message raftpb.Message, later []raftpb.Message) bool {
+	switch message.Type {
+	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp, raftpb.MsgApp, raftpb.MsgAppResp:
+		return len(message.Entries) == 0 && !message.Reject && slices.ContainsFunc(later, func(other raftpb.Message) bool {
+			return other.Type == message.Type && other.Term == message.Term && other.Index >= message.Index && !other.Reject
+		})
+	}
+	return false
 }
 
 func (t *Transport) post(url string, message raftpb.Message) bool {

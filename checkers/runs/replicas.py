@@ -106,18 +106,18 @@ def _describe(history: History, difference: ReplicaDifference) -> str:
         names = list(dict.fromkeys(_name(side, sides) for side in group))
         values.append(f"{listed(names)} {'has' if len(names) == 1 else 'have'} {group[0]['value']}")
     subject = f"differ first at the key {difference['key']}" if difference["key"] else "differ"
-    sentences = [f"At index {difference['index']} the states {subject}: {'; '.join(values)}"]
+    clauses = [f"the states of index {difference['index']} {subject}: {', but '.join(values)}"]
 
     # The largest group is probably right, if there is only one of its size.
     suspects = groups[:-1] if len(groups[-1]) > len(groups[-2]) else groups
     latest = {side["node"]: side for side in sides if any(side in group for group in suspects)}
     pasts = {node: _past(history, side) for node, side in latest.items()}
-    sentences += filter(None, pasts.values())
+    clauses += filter(None, pasts.values())
     if untouched := [node for node, past in pasts.items() if past is None]:
         has_agreed = any(latest[node]["agreed_ns"] is not None for node in untouched)
         since = "the states last agreed" if has_agreed else "the start"
-        sentences.append(f"No fault or restart has hit {listed(untouched)} since {since}")
-    return ". ".join(sentences)
+        clauses.append(f"no fault or restart has hit {listed(untouched)} since {since}")
+    return "; ".join(clauses)
 
 
 def _name(side: ReplicaSide, sides: Sequence[ReplicaSide]) -> str:
@@ -161,5 +161,5 @@ def _past(history: History, side: ReplicaSide) -> str | None:
     if not events:
         return None
     if side["agreed_ns"] is None:
-        return f"Since the start, {node} {listed(events)}"
-    return f"In the {seconds(until_ns - since_ns)} since {node} last agreed, it {listed(events)}"
+        return f"since the start, {node} {listed(events)}"
+    return f"in the {seconds(until_ns - since_ns)} since {node} last agreed, it {listed(events)}"

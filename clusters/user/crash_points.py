@@ -27,6 +27,12 @@ class HasPoints(Described, HasDisks):
     async def arm_call(self, node: str, point: str, nth: int) -> None:
         await self.disks.arm(node, [point], nth=nth)
 
+    async def snapshots_to(self, node: str) -> int:
+        if self.raft_recorder is None:
+            return 0
+        await self.raft_recorder.catch_up()
+        return self.raft_recorder.snapshots[node]
+
     async def at_points(self, nodes: Sequence[str], within_s: float) -> dict[str, str]:
         points = await asyncio.gather(*(self.disks.reached(node, within_s) for node in nodes))
         return {node: point for node, point in zip(nodes, points, strict=True) if point}

@@ -6,12 +6,13 @@ import asyncio
 import contextlib
 import shutil
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from crosswind._raft_messages import MESSAGES_FILE, Line, encode_line
+from crosswind._raft_messages import MESSAGES_FILE, InstallSnapshot, Line, Message, encode_line
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.wire.declaration import Declaration
 from crosswind.clusters.wire.interception import Interception, Parcel
@@ -41,7 +42,8 @@ class RaftRecorder:
         self.nodes = list(declaration.ports)
         self._has_decode = declaration.raft.decode is not None
         self._lines: list[Line] = []
-        self.transcript = Transcript(declaration, self._lines.append)
+        self.snapshots: Counter[str] = Counter()  # {node: how many messages with a snapshot it was given}
+        self.transcript = Transcript(declaration, self._add_line)
         self._path = folder / _FILE
         self._is_full = False
         self._take: Callable[..., Awaitable[Any]] | None = None
@@ -227,6 +229,11 @@ class RaftRecorder:
             return await take(wait_s=_MAX_WAIT_S)
         finally:
             self._is_waiting = False
+
+    def _add_line(self, line: Line) -> None:
+        self._lines.append(line)
+        if isinstance(line, Message) and isinstance(line.body, InstallSnapshot) and line.passed_ns:
+            self.snapshots[line.receiver] += 1
 
     def _store(self) -> None:
         if self._lines and not self._is_full and _append(self._path, self._lines) > MAX_STORED_BYTES:

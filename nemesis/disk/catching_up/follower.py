@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
 from crosswind._polling import until
@@ -19,6 +18,9 @@ from crosswind.nemesis.replicas import replicas_of
 from crosswind.nemesis.targets import find_leader, links_of
 
 POLL_S = 0.05
+# The first message of a snapshot is lost, and the third. If it comes in pieces, the second transfer breaks halfway.
+_BROKEN_MESSAGES = (1, 3)
+_NEXT_PIECE_S = 0.2
 
 
 class CanCatchUp(CanCrashAtPoints, CanReset, Protocol):
@@ -26,6 +28,9 @@ class CanCatchUp(CanCrashAtPoints, CanReset, Protocol):
 
     @property
     def raft_links(self) -> RaftLinks: ...
+
+    async def snapshots_to(self, node: str) -> int:
+        """Return how many messages with a snapshot have reached a node; 0 if messages are not read."""
 
     async def arm_call(self, node: str, point: str, nth: int) -> None:
         """Make the node stop when it reaches this crash point for the nth time from now."""
@@ -36,16 +41,11 @@ class NodeFailed(Exception):
 
 
 class Follower:
-    """The steps that the `catch-up` faults are made of.
-
-    peers:     the other voters
-    snapshots: how many messages with a snapshot were sent to the node in the last `watching_snapshots`
-    """
+    """The steps that the `catch-up` faults are made of. peers: the other voters"""
 
     def __init__(self, cluster: CanCatchUp, step_number: int, node: str, peers: Sequence[str]) -> None:
         self.node = node
         self.peers = peers
-        self.snapshots = 0
         self._cluster = cluster
         self._step_number = step_number
         self._in_force = in_force(cluster)
@@ -97,28 +97,32 @@ class Follower:
         reports = await self._cluster.reset(links_of(self.node, self.peers))
         return sum(report.get("reset_connections", 0) for report in reports.values())
 
-    @contextlib.asynccontextmanager
-    async def watching_snapshots(self, *, broken: Sequence[int] = ()) -> AsyncIterator[None]:
-        """Count the snapshots to the node, if messages are read. broken: the numbers of those that must not arrive"""
+    async def start_with_broken_transfer(self, within_s: float) -> bool:
+        """Start the node, and reset the connection that carries its snapshot. Return whether one was sent."""
+        sent_count = 0
 
         def on_parcel(parcel: Parcel) -> None:
+            nonlocal sent_count
             has_snapshot = any(
                 isinstance(message.body, InstallSnapshot) and message.receiver == self.node
                 for message in parcel.messages
             )
             if has_snapshot:
-                self.snapshots += 1
-            if has_snapshot and self.snapshots in broken:
+                sent_count += 1
+            if has_snapshot and sent_count in _BROKEN_MESSAGES:
                 parcel.reset_connection()
             else:
                 parcel.release()
 
-        self.snapshots = 0
-        async with contextlib.AsyncExitStack() as stack:
-            if "raft" in self._cluster.capabilities:
-                stack.push_async_callback(self._cluster.raft_links.stop_intercepting)
-                await self._cluster.raft_links.intercept(on_parcel)
-            yield
+        links = self._cluster.raft_links
+        try:
+            await links.intercept(on_parcel)
+            await self.launch([self.node])
+            await until(lambda: sent_count > 1, within_s, POLL_S, what="a snapshot to be sent again")
+            await until(lambda: sent_count > 2, _NEXT_PIECE_S, POLL_S, what="a snapshot's next piece")
+        finally:
+            await links.stop_intercepting()
+        return sent_count > 0
 
     async def join_bare_majority(self) -> bool:
         """End all nodes that a majority with this one can spare. Return whether a write then succeeds in time."""

@@ -15,8 +15,6 @@ from crosswind.nemesis.nemesis import Facts
 from crosswind.nemesis.replicas import WRITES_WITHIN_S, replicas_of
 
 RESET = "reset"
-# The first message of a snapshot is lost, and the third. If it comes in pieces, the second transfer breaks halfway.
-_BROKEN_MESSAGES = (1, 3)
 # The operations that are under way when the clients begin to rest get this long to reach all disks.
 _DRAIN_S = 0.1
 
@@ -44,7 +42,7 @@ class Interruption:
             await follower.restore()
             await self._replicas.compare(self._cluster.leader_deadline_s)
             at_start = await follower.calls(self._node) - calls_before
-        serves_bare = await follower.join_bare_majority()
+            serves_bare = await follower.join_bare_majority()
         await follower.restore()
         return Survey(at_start, serves_bare, serves_reads=serves_bare)
 
@@ -59,15 +57,15 @@ class Interruption:
         survey.under_load = await follower.calls(peer) - calls_of_peer
 
         calls_before = await follower.calls(self._node)
+        snapshots_before = await self._cluster.snapshots_to(self._node)
         started_s = now_s()
         with self._replicas.resting():
-            async with follower.watching_snapshots():
-                await self._catch_up(survey, calls_before)
-                await self._expect_write(survey)
+            await self._catch_up(survey, calls_before)
+            await self._expect_write(survey)
             survey.catching_up = await follower.calls(self._node) - calls_before
         survey.took_s = now_s() - started_s
         if "raft" in self._cluster.capabilities:
-            survey.snapshot_sent = follower.snapshots > 0
+            survey.snapshot_sent = await self._cluster.snapshots_to(self._node) > snapshots_before
         await follower.restore()
 
     async def interrupt(self, survey: Survey, moment: Moment, harm: str, writes: int) -> None:
@@ -78,7 +76,7 @@ class Interruption:
         # Without the load, each disk call belongs to the start or to the catching up.
         with self._replicas.resting():
             if moment == IN_TRANSIT:
-                is_hit = await self._break_transfer(within_s)
+                is_hit = await follower.start_with_broken_transfer(within_s)
             else:
                 is_hit = await follower.start_until(moment, within_s) and await self._strike(harm)
         if is_hit:
@@ -89,7 +87,7 @@ class Interruption:
         await self._replicas.write_many(1, WRITES_WITHIN_S)
         with self._replicas.resting():
             await self._replicas.compare(within_s)
-        await self._expect_write(survey)
+            await self._expect_write(survey)
         if survey.serves_reads:
             survey.serves_reads = await follower.serve_read()
         self.facts |= {"was_needed": survey.serves_bare, "served_read": survey.serves_reads}
@@ -110,14 +108,6 @@ class Interruption:
         await self._follower.restore()
         await until(has_begun, within_s, POLL_S, what=f"{self._node} to catch up")
         await self._replicas.compare(within_s)
-
-    async def _break_transfer(self, within_s: float) -> bool:
-        follower = self._follower
-        async with follower.watching_snapshots(broken=_BROKEN_MESSAGES):
-            await follower.launch([self._node])
-            await until(lambda: follower.snapshots > 1, within_s, POLL_S, what="a snapshot to be sent again")
-            await until(lambda: follower.snapshots > 2, HOLD_S, POLL_S, what="a snapshot's next piece")
-        return follower.snapshots > 0
 
     async def _strike(self, harm: str) -> bool:
         """Hit the node while its disk holds it. Return whether that had an effect."""
