@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.system.interface import System
-from crosswind.system.raft import Raft
+from crosswind.system.raft import OptionalRaft, Raft
 from crosswind.system.servers import External
 from crosswind.system.spelling import UNKNOWN, is_called_on_self, is_close, is_used
 from crosswind.system.sql.client import SqlClient
@@ -125,16 +125,17 @@ class Description:
 
         # A class may use the name `raft` for something else, such as a port.
         raft = attributes.pop("raft", None)
+        is_included = _class_of(system).__module__.startswith("crosswind.system.")
+        if isinstance(raft, OptionalRaft) and not is_included:
+            raft = None
         if raft is Raft or isinstance(raft, Raft):
             attributes["raft"] = Raft() if raft is Raft else raft
 
         # A SQL client brings maintenance actions that change the schema. A user's system gets these actions only if it
         # lists no maintenance actions itself. A system that comes with Crosswind gets them in addition to its own.
         # Such a system cannot simply list them, because a user's subclass may have a client that is not a SqlClient.
-        if _is_sql(attributes.get("Client")):
-            is_included = _class_of(system).__module__.startswith("crosswind.system.")
-            if is_included or "maintenance" not in attributes:
-                attributes["maintenance"] = (*attributes.get("maintenance", ()), *SCHEMA_CHANGES)
+        if _is_sql(attributes.get("Client")) and (is_included or "maintenance" not in attributes):
+            attributes["maintenance"] = (*attributes.get("maintenance", ()), *SCHEMA_CHANGES)
 
         # If `start`, `compose` or `nodes` defines the nodes, `roles` only groups their names. Otherwise each role is
         # an object that starts its nodes, and gets a description of its own.
@@ -148,9 +149,18 @@ class Description:
     def instantiated(self) -> Description:
         """Instantiate the class and each role's class, and read the objects, since `__init__` may set attributes."""
         description = self.of(self.source() if self.source is self.kind else self.source)
+        if self.raft is None:
+            description = description.without_optional_raft()
         return replace(
             description, parts={role: part.instantiated() for role, part in description.parts.items()}
         )
+
+    @property
+    def has_optional_raft(self) -> bool:
+        return isinstance(self.raft, OptionalRaft)
+
+    def without_optional_raft(self) -> Description:
+        return replace(self, raft=None) if self.has_optional_raft else self
 
     def for_role(self, role: str) -> Description:
         """Return the description for the nodes of a role. The role's methods and settings override the system's."""

@@ -29,6 +29,7 @@ from random import Random
 from typing import Any
 
 from crosswind.system.interface import Address, Compacted, Fail, Network, Node, System
+from crosswind.system.raft import OptionalRaft, Raft
 from crosswind.system.updates import ACCOUNTS, Updates, Values
 
 # The errors of requests that etcd has not even begun to process.
@@ -71,6 +72,7 @@ class Etcd(System):
     network: Network = "auto"
     ports = {"client": 2379, "peer": 2380}
     failover_s = 2.0  # the default election timeout is 1 s, and votes may split
+    raft: Raft | None = OptionalRaft(port="peer")
     requires = {"etcd": "apt-get install etcd-server"}
     snapshot_entries = 50  # etcd's default is 10,000 or more
     not_promised: tuple[str, ...] = ("lock",)

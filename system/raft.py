@@ -57,3 +57,10 @@ class Raft:
     duplex: bool = False
     translate: Translate | Sequence[Translate] | None = None
     group: int | str | bytes | None = None
+
+
+class OptionalRaft(Raft):
+    """The `raft` of an included system that has other uses too. It applies only to the runs that suit a recording.
+
+    A user's subclass does not inherit it, since that may, for example, turn TLS on.
+    """

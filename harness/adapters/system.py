@@ -33,6 +33,7 @@ from crosswind.harness.adapters.backends import (
     node_names,
     supported,
 )
+from crosswind.harness.adapters.recording import suits_recording
 from crosswind.harness.adapters.user_run import UserClients, UserPhases
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.load_phases import AroundLoad
@@ -145,7 +146,8 @@ class UserSystem(System[Described]):
             )
         self.has_replicas = bool(has_replicas)
         self.declares_raft = self.description.raft is not None
-        self.stall_limit_s = self.options.catch_up_s if self.declares_raft else 0.0
+        self.always_records_raft = self.declares_raft and not self.description.has_optional_raft
+        self.stall_limit_s = self.options.catch_up_s if self.always_records_raft else 0.0
         self.declares_state = self.description.state is not None
         self.not_promised = self.options.not_promised
 
@@ -505,8 +507,9 @@ class UserSystem(System[Described]):
             how["relays"] = True
         how["round_trip_ms"] = plan.round_trip_ms
         has_client_faults = bool(plan.needs & AT_CLIENTS)
+        description = self.description if suits_recording(plan) else self.description.without_optional_raft()
         cluster = new_cluster(
-            self.description, plan.network, plan.seed, plan.nodes, scratch, clients=has_client_faults, **how
+            description, plan.network, plan.seed, plan.nodes, scratch, clients=has_client_faults, **how
         )
         # Only a run that upgrades the nodes begins with an old version.
         if isinstance(cluster, Versions) and "versions" not in plan.needs:

@@ -17,7 +17,7 @@ from crosswind.harness.adapters.system import UserSystem
 from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning import machines
-from crosswind.harness.planning.default_tests import default_tests
+from crosswind.harness.planning.default_tests import DefaultTests, default_tests
 from crosswind.harness.planning.faults import load_user_faults
 from crosswind.harness.planning.network import HOSTS, PROXIES
 from crosswind.harness.planning.plan import Plan, subject
@@ -138,7 +138,7 @@ class Space:
 
         # Node counts, pairs of faults and workloads. The system's layout decides how many nodes a cluster really has.
         wanted_nodes = [NODES, LARGE_CLUSTER] if system.has_replicas else [NODES]
-        if not system.declares_raft:  # A single node sends no messages, so its run would be vacuous.
+        if not system.always_records_raft:  # A single node sends no messages, so its run would be vacuous.
             wanted_nodes.append(1)
         usual_nodes = [len(system.layout(count).roles) for count in wanted_nodes]
         self.nodes = self._node_counts(options.nodes or usual_nodes)
@@ -229,7 +229,11 @@ class Space:
         options = self.options
         usual_workloads = dict(self.system.usual_runs(options.workloads, (), self.nodes[0]))
         workloads = [name for name in usual_workloads if name in self.workloads] or self.workloads[:1]
-        defaults = default_tests(options.system, options.seed, workloads=workloads, network=options.network)
+        defaults = DefaultTests()
+        if self.system.always_records_raft:
+            defaults = default_tests(
+                options.system, options.seed, workloads=workloads, network=options.network
+            )
         tests = [
             _mix_of_test(test.name, test.plan)
             for test in defaults.tests
@@ -504,6 +508,8 @@ class Space:
             # A fault that the system does not promise to survive is left out too, unless --include names it.
             elif _exclusion_names(name) & (unpromised - set(self.options.include)):
                 self.left_out[name] = _UNPROMISED
+            elif does_of(name).is_scenario and self.system.description.has_optional_raft:
+                self.left_out[name] = "`pytest -m nemesis` plays them; add one with --include"
             elif does_of(name).opt_in:
                 self.left_out[name] = "few systems promise to survive it; add it with --include"
         return [name for name in dict.fromkeys(names) if name not in self.left_out]

@@ -125,7 +125,7 @@ def maker(
             )
         backend.check_disks()
         cluster_options["disks"] = True
-    return partial(new_cluster, description, network, seed, nodes, **cluster_options)
+    return partial(new_cluster, description.without_optional_raft(), network, seed, nodes, **cluster_options)
 
 
 def _new_stack(system: Description, seed: int, directory: Path) -> StackCluster:
