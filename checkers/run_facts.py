@@ -183,6 +183,14 @@ class ReplicaFacts(TypedDict, total=False):
     unusable: str  # why the method is taken for one with another purpose
 
 
+class Liveness(TypedDict):
+    """What a Raft promises about progress. `pre_vote` and `check_quorum` are those of `crosswind.Raft`."""
+
+    catch_up_s: float
+    pre_vote: bool
+    check_quorum: bool
+
+
 class RunFacts(TypedDict, total=False):
     """The metadata of a run that checkers and reports use, in addition to its operations.
 
@@ -208,6 +216,7 @@ class RunFacts(TypedDict, total=False):
     machines: dict[str, MachineReport]
     misspelled: list[str]
     timing: Timing
+    liveness: Liveness  # only of a Raft
     clouds: dict[str, str]  # {node: its cloud}, if a user's system ran with a distance
     round_trips_ms: dict[str, float]  # as measured between each two of these clouds, such as "aws-gcp"
     started_ns: int  # when the first start of a user's nodes began
@@ -228,6 +237,7 @@ class RunFacts(TypedDict, total=False):
     # The load.
     workloads: dict[str, RunFacts]  # of each one that shares the run
     own_workload: bool
+    writes_may_fail: bool  # whether a healthy system may refuse all writes for long, as those of a lock
     has_program_client: bool
     sql_variations: str  # only with the SQL client
     rehearsing: str
@@ -248,6 +258,7 @@ class RunFacts(TypedDict, total=False):
     # What happened.
     phases: dict[str, int]  # when each began: start, load, heal, recovered, final, end
     stopped_early: str
+    stalled: str  # what a test of liveness waited for in vain
     recovered: bool
     settled: bool
     unsettled: str

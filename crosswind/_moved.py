@@ -194,6 +194,7 @@ MOVED = {
         for home, names in {
             "checkers.released_faults": """checkers.runs.refuted:ONLY_LINKS checkers.runs.refuted:ON_LINKS
                 checkers.runs.progress:DEPOSING checkers.raft.recovery:DOWN""",
+            "checkers.raft.liveness.periods": "checkers.raft.recovery:OBJECT_STORE",
             "nemesis._released": """nemesis.schedule:OUTAGES nemesis.turns:BEGIN_WITH_LEADER harness.hunt.space:OPT_IN
                 harness.hunt.space:MIXERS harness.hunt.choice:FAULTS harness.adapters.system:ALSO_ALONE""",
             "harness._released": """harness.adapters.orchestrator:DEFAULT_RUN_OF_JOBS

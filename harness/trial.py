@@ -23,10 +23,12 @@ from typing import Any, Protocol, TypeVar, cast
 from crosswind._log import Wait, log, open_waits, waiting_for
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.errors import ClusterFailed
+from crosswind.clusters.machine.host import LAG
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clients.scenario_clients import ScenarioClients
+from crosswind.harness.clients.time_limit import TimeLimit
 from crosswind.harness.clock import Clock, now_s
 from crosswind.harness.injection.back_to_back import BackToBack
 from crosswind.harness.injection.background import Background
@@ -48,6 +50,7 @@ from crosswind.nemesis.targets import aimed_at
 from crosswind.nemesis.turns import DRAFT_S, Turns
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import is_own
+from crosswind.workloads.lock import Locks
 from crosswind.workloads.workload import Workload
 
 # How long the system may take to acknowledge a write after the faults, before scaling by the plan's pace.
@@ -204,6 +207,7 @@ class Trial:
         self._show = show
         self._stop_reason: str | None = None
         self._ran_out_of_time = False
+        self._lag_file: Path | None = None
         self._are_node_facts_final = False
         self._progress = Progress(plan, began_ns=clock.now_ns(), now_ns=clock.now_ns, recorder=self.recorder)
         self.enter("start")
@@ -223,6 +227,8 @@ class Trial:
             self.facts["own_faults"] = user_faults
         if is_own(self.plan.workload):
             self.facts["own_workload"] = True
+        if is_own(self.plan.workload) or self.plan.workload == Locks.name:
+            self.facts["writes_may_fail"] = True
         if self.plan.stale_reads:
             self.facts["stale_reads"] = True
 
@@ -328,6 +334,7 @@ class Trial:
 
         async def run(scratch: Path) -> None:
             cluster = self._system.cluster(self.plan, scratch)
+            self._lag_file = scratch / LAG
             self.prepare(cluster)
             await self.run(cluster, logs)
 
@@ -429,6 +436,7 @@ class Trial:
         """Take a started cluster through the load and the faults, the healing and the final reads."""
         scenario_clients = ScenarioClients(load)
         in_force(cluster).clients = scenario_clients
+        in_force(cluster).limit = self._time_limit()
         injector = self._create_injector(cluster, phases)
         self.harm = injector
         self._progress.harm = injector
@@ -452,6 +460,9 @@ class Trial:
         if was_cut_short and not injector.stuck:
             await phases.after_step()
         self.facts["still_harmed"] = list(await cluster.still_harmed())
+        if "stalled" in injector.facts:  # The system has had its time, and the run cannot pass any more.
+            self.facts |= await phases.end(recovered=False)
+            return
 
         # The system has recovered when it acknowledges a write again.
         with waiting_for("a write to succeed after the faults"):
@@ -467,6 +478,20 @@ class Trial:
             self.enter("final")
         with waiting_for("the final reads"):
             self.facts |= await phases.end(recovered=recovered)
+
+    def _time_limit(self) -> TimeLimit:
+        promises = self.facts.get("liveness") or {
+            "catch_up_s": self._recovery_deadline_s,
+            "pre_vote": False,
+            "check_quorum": False,
+        }
+        return TimeLimit(
+            promises["catch_up_s"],
+            promises["pre_vote"],
+            promises["check_quorum"],
+            self.clock.now_ns,
+            self._lag_file,
+        )
 
     def _create_injector(self, cluster: Cluster, phases: Phases) -> Injector:
         if self.plan.back_to_back:
@@ -498,7 +523,8 @@ class Trial:
             async with self._until_stopped(fault_task):
                 if self.plan.ends_with_proof:
                     await fault_task
-                    await self._let_clients_see_damage()
+                    if not injector.stuck:
+                        await self._let_clients_see_damage()
                 else:
                     await asyncio.sleep(self.plan.length_s)
                     await fault_task
@@ -565,7 +591,8 @@ class Trial:
         # Nobody can expect a recovery while a fault is stuck, so the deadline is then not scaled.
         if self.harm is not None and self.harm.stuck:
             return RECOVERY_DEADLINE_S
-        return RECOVERY_DEADLINE_S * self.plan.pace
+        promises = self.facts.get("liveness")
+        return max(RECOVERY_DEADLINE_S * self.plan.pace, promises["catch_up_s"] + 1 if promises else 0)
 
     @contextlib.asynccontextmanager
     async def _watching(self, cluster: Cluster) -> AsyncIterator[Watch]:

@@ -50,6 +50,7 @@ from crosswind.nemesis.process.stop import Stop
 from crosswind.nemesis.process.trigger import Trigger
 from crosswind.nemesis.process.workers import Workers
 from crosswind.nemesis.raft.fault import ALL_SCENARIOS, EACH_SCENARIO, QUICK_SCENARIOS
+from crosswind.nemesis.raft.liveness.fault import ALL_LIVENESS_TESTS, EACH_LIVENESS_TEST, QUICK_LIVENESS_TESTS
 from crosswind.nemesis.swarm import Swarm
 
 _ALL: tuple[Nemesis, ...] = (
@@ -80,6 +81,9 @@ _ALL: tuple[Nemesis, ...] = (
     ALL_SCENARIOS,
     QUICK_SCENARIOS,
     *EACH_SCENARIO,
+    ALL_LIVENESS_TESTS,
+    QUICK_LIVENESS_TESTS,
+    *EACH_LIVENESS_TEST,
 )
 
 NEMESES: dict[str, Nemesis] = {nemesis.name: nemesis for nemesis in _ALL}
@@ -99,7 +103,10 @@ def does_of(word: str) -> Does:
 
 def listed_faults(names: Iterable[str]) -> str:
     """Join the names of faults for a message. `raft` stands for its scenarios, which would double the list."""
-    scenarios = {nemesis.name for nemesis in (QUICK_SCENARIOS, *EACH_SCENARIO)}
+    scenarios = {
+        nemesis.name
+        for nemesis in (QUICK_SCENARIOS, *EACH_SCENARIO, QUICK_LIVENESS_TESTS, *EACH_LIVENESS_TEST)
+    }
     return ", ".join(name for name in names if name not in scenarios)
 
 

@@ -10,7 +10,7 @@ from weakref import WeakKeyDictionary
 
 from crosswind._records import SilentSpan
 from crosswind.nemesis.nemesis import Link
-from crosswind.nemesis.raft.ports import ScenarioClients
+from crosswind.nemesis.raft.ports import ScenarioClients, TimeLimit
 
 Silence = Literal["paused", "down"]
 
@@ -57,9 +57,10 @@ class InForce:
     now_ns: Callable[[], int] = field(default=lambda: 0, kw_only=True)
     # Counts the operations that have succeeded. The injector of a run sets it; a scripted test has no load.
     succeeded: Callable[[], int] | None = field(default=None, kw_only=True)
-    # The run's clients, for scenarios. The run sets them.
+    # The run's clients and its time limit, for scenarios. The run sets them.
     clients: ScenarioClients | None = field(default=None, kw_only=True)
     replicas: Replicas | None = field(default=None, kw_only=True)  # A run of a user's system sets them.
+    limit: TimeLimit | None = field(default=None, kw_only=True)
     _open_spans: dict[int, SilentSpan] = field(default_factory=dict, kw_only=True)
     _silences: list[tuple[str, Silence]] = field(default_factory=list)
     _cuts: list[Link] = field(default_factory=list)

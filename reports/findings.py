@@ -9,6 +9,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from crosswind.checkers.history import FaultWindow
+from crosswind.checkers.raft.liveness.causes.cause import stored_cause
 from crosswind.checkers.runs.stale_reads import LINEARIZABLE_WRITES
 from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports import isolation, points, words
@@ -16,7 +17,8 @@ from crosswind.reports.context import Loss, faults_at, faults_during, leaders, l
 from crosswind.reports.measure import Measured
 from crosswind.reports.raft.clues import explain
 from crosswind.reports.raft.lessons import lesson_of
-from crosswind.reports.raft.sequence import Step
+from crosswind.reports.raft.sequence import Step, steps_of
+from crosswind.reports.raft.stalls import USUAL_CAUSES
 from crosswind.reports.rows import (
     FIRST_ROWS,
     Row,
@@ -161,6 +163,8 @@ class RunFinding:
         steps = self.anomaly.cycle
         if self.anomaly.kind in QUOTING:
             return words.shorten(self.message, _MAX_QUOTED)
+        if stored_cause(self.anomaly):
+            return self.message
         if not steps:
             return words.first_sentence(self.message)
         if len(steps) <= _MAX_STEPS_TOLD:
@@ -346,7 +350,13 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         rows.sort(key=lambda row: row.start_ns < loss.start_ns)
 
     lesson = lesson_of(anomaly)
-    proof, causes = explain(measured, anomaly, lesson) if lesson else ((), ())
+    proof: Sequence[Step] = ()
+    causes: Sequence[str] = ()
+    if lesson:
+        proof, causes = explain(measured, anomaly, lesson)
+    elif cause := stored_cause(anomaly):
+        proof = steps_of(measured, anomaly)
+        causes = USUAL_CAUSES.get(cause.pattern, ())
     rule = rule_of(verdict, anomaly)
     if verdict.workload:
         rule += f" (workload {verdict.workload})"

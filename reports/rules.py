@@ -63,6 +63,8 @@ _NAMES = {
     "All reads see writes in the same order": "long-fork",
     "A connected majority makes progress": """no-progress no-leader unanswered slow-follower recovery
         availability""",
+    "Each follower reaches the commit index": "follower-behind",
+    "Without a fault, a leader keeps its term": "elections-repeat leader-disturbed",
     "Every node serves again once the faults are over": "node-stuck no-recovery",
     "A follower that was behind catches up": "never-caught-up catch-up",
     "All nodes come to agree about the members": "members-disagree members",

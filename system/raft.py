@@ -41,6 +41,8 @@ class Raft:
     port:          the name of the only port that carries Raft. By default all traffic between nodes is read
     voters:        the nodes that vote, if there are others, such as learners
     fixed_members: False if the system changes its voters by itself, for example because nodes join one by one
+    pre_vote:      promises that a node which was cut off leaves the leader alone when it returns
+    check_quorum:  promises that a leader which hears no majority steps down
     group:         the id of the Raft group to judge, if the nodes run several
     """
 
@@ -57,6 +59,8 @@ class Raft:
     duplex: bool = False
     translate: Translate | Sequence[Translate] | None = None
     group: int | str | bytes | None = None
+    pre_vote: bool = False
+    check_quorum: bool = False
 
 
 class OptionalRaft(Raft):

@@ -1,224 +1,189 @@
-"""Checks that the cluster keeps committing commands while a minority of the control-plane nodes is down.
+"""Checks that writes succeed while a majority is healthy and connected, and the others are down or wholly cut off.
 
-This applies only while no other fault is active. The time limit is 5 s if the leader is up. It is 15 s if the cluster
-must first elect a new leader.
-
-A command counts as acknowledged if its answer names a log index. Commands that a client sends to one fixed
-node are left out, since that node may not be the leader.
+The limit is `catch_up_s`, or the 15 s of the orchestrator's requirements. Raft promises nothing under a partial
+partition, so a stall there is only reported, unless the system promises more.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterator, Sequence
-from typing import Any
-
-from crosswind.checkers.history import Call, FaultWindow, History
-from crosswind.checkers.host import TOO_SLOW, Met, judge
+from crosswind._raft_messages import AppendEntries
+from crosswind.checkers.history import History
+from crosswind.checkers.host import Met, judge
 from crosswind.checkers.raft import events
-from crosswind.checkers.raft.recovery import LEADER_BOUND_NS, conclude_delays, strikes_nodes
+from crosswind.checkers.raft.liveness.causes import why_no_write
+from crosswind.checkers.raft.liveness.causes.cause import Cause
+from crosswind.checkers.raft.liveness.findings import Findings
+from crosswind.checkers.raft.liveness.periods import Period, limit_ns, periods_of
+from crosswind.checkers.raft.liveness.writes import Wait, Writes
+from crosswind.checkers.raft.recovery import conclude_delays
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
-from crosswind.checkers.words import NS_PER_S, listed, name_call, seconds
+from crosswind.checkers.words import NS_PER_S, count, seconds
 
 NAME = "availability"
-# The longest time without an acknowledged command while the leader is up.
+# The orchestrator's longest time without an acknowledged command while its leader is up.
 BOUND_NS = 5 * NS_PER_S
-# The states of a paused process and of a paused container.
+# Only older programs read this: the states of a paused process and of a paused container.
 STOPPED = ("T", "frozen")
+# A stall under a partial partition is reported once it has lasted this many failovers.
+_REPORTED_FAILOVERS = 2
 
 
-def availability(history: History) -> Verdict:
-    """Check that commands were acknowledged during each outage of a minority of the nodes."""
+def availability(history: History, *, tests_outages: bool = True) -> Verdict:
+    """Check each wait for a write against the limit.
+
+    tests_outages: whether the run is one of the orchestrator under long outages. It must then have an outage to judge,
+        and the shorter limit applies while the leader is up
+    """
     if "end" not in (history.facts.get("phases") or {}):
         return conclude(NAME, "", unknown=["the run did not record when it ended"])
-    outages = _Outages(history)
-    vacuous = []
-    if not outages.judged:
-        too_short_note = f" ({outages.too_short} were too short)" if outages.too_short else ""
-        vacuous = [f"no outage of a minority lasted long enough to judge{too_short_note}"]
+    stalls = Stalls(history, tests_outages=tests_outages)
+
+    longest_ns = max(stalls.slowest_first_ns, stalls.longest_gap_ns, stalls.longest_other_ns)
     summary = (
-        f"commands were acknowledged during each of {outages.judged} outages of a minority: the first within"
-        f" {seconds(outages.slowest_ns)}, then at most {seconds(outages.longest_gap_ns)} apart"
+        f"a healthy majority acknowledged a write at least every {seconds(longest_ns)}"
+        f" (limit {seconds(limit_ns(history))})"
     )
+    if stalls.outages_judged:
+        summary += f", also in {count(stalls.outages_judged, 'outage')} of a minority"
+    if stalls.outages_too_short:
+        summary += f"; {count(stalls.outages_too_short, 'outage')} ended before a write or the limit"
+    if stalls.has_skipped_damage:
+        summary += "; not judged after a node had lost data or ended by itself"
+
+    vacuous = []
+    if tests_outages and not stalls.outages_judged:
+        too_short_note = f" ({stalls.outages_too_short} were too short)" if stalls.outages_too_short else ""
+        vacuous = [f"no outage of a minority lasted long enough to judge{too_short_note}"]
     evidence = {
-        "outages_judged": outages.judged,
-        "outages_too_short": outages.too_short,
-        "slowest_first_ms": round(outages.slowest_ns / 1e6, 1),
-        "longest_gap_ms": round(outages.longest_gap_ns / 1e6, 1),
+        "outages_judged": stalls.outages_judged,
+        "outages_too_short": stalls.outages_too_short,
+        "slowest_first_ms": round(stalls.slowest_first_ns / 1e6, 1),
+        "longest_gap_ms": round(stalls.longest_gap_ns / 1e6, 1),
     }
-    return conclude_delays(NAME, summary, history, [outages], vacuous, evidence)
+    return conclude_delays(NAME, summary, history, [stalls], vacuous, evidence, stalls.warnings)
 
 
-class _Outages:
-    """Checks that commands were acknowledged during each outage of a minority of the nodes.
+class Stalls(Findings):
+    """The waits for a write in all periods of a run.
 
-    judged:    the number of outages in which a command was acknowledged, or in which the time limit was exceeded
-    too_short: the number of outages that ended before the time limit without an acknowledged command
+    outages_judged:    the outages in which a write succeeded, or the limit passed
+    outages_too_short: those that ended before either
+    slowest_first_ns:  the longest wait for an outage's first write, which may include an election
+    longest_gap_ns:    the longest later wait in an outage
+    longest_other_ns:  the longest wait without a fault
     """
 
-    def __init__(self, history: History) -> None:
-        self._lag = history.lag
-        self._nodes = events.nodes(history)
-        self._faults = [fault for fault in history.faults() if strikes_nodes(fault, history)]
-        self._end_ns: int = history.facts["phases"]["end"]
-        self._role_changes = _role_changes(history)
-        self._commands = _commands(history)
-        self._invocation_times = [call.invoke.time_ns for call in self._commands]
-        self.anomalies: list[Anomaly] = []
-        self.unknown: list[str] = []
-        self.judged = 0
-        self.too_short = 0
-        self.slowest_ns = 0
+    def __init__(self, history: History, *, tests_outages: bool = False) -> None:
+        super().__init__(history)
+        self.outages_judged = 0
+        self.outages_too_short = 0
+        self.slowest_first_ns = 0
         self.longest_gap_ns = 0
+        self.longest_other_ns = 0
+        self.has_skipped_damage = False
+        self._tests_outages = tests_outages
+        self._limit_ns = limit_ns(history)
+        self._promises = history.facts.get("liveness")
 
-        # Judge each fault that paused or ended a minority of the nodes, for as long as no other fault was active.
-        for fault in self._faults:
-            silenced = [node for node in self._nodes if node in _silenced(fault)]
-            if fault.took_effect and silenced and 2 * len(silenced) < len(self._nodes):
-                for start_ns, end_ns in self._periods_alone(fault):
-                    self._judge(fault, silenced, start_ns, end_ns)
+        writes = Writes(history)
+        for period in periods_of(history):
+            if period.after_damage:
+                self.has_skipped_damage = True
+            elif period.absent and not period.partial_cut:
+                self._judge_outage(period, writes)
+            elif self._promises:  # Runs of earlier releases have judged only outages.
+                for wait in writes.waits(period):
+                    self._judge_other(period, wait)
 
-    def _periods_alone(self, fault: FaultWindow) -> Iterator[tuple[int, int]]:
-        """Yield the parts (start_ns, end_ns) of the fault during which no other fault is active."""
-        start_ns = fault.injected_ns
-        end_ns = self._end_ns if fault.heal_ns is None else fault.heal_ns
-        for other in self._faults:
-            other_healed_ns = self._end_ns if other.healed_ns is None else other.healed_ns
-            if other.step == fault.step or other_healed_ns <= start_ns or other.inject_ns >= end_ns:
-                continue
-            if other.inject_ns > start_ns:
-                yield start_ns, other.inject_ns
-            start_ns = other_healed_ns
-        if start_ns < end_ns:
-            yield start_ns, end_ns
-
-    def _judge(self, fault: FaultWindow, silenced: Sequence[str], start_ns: int, end_ns: int) -> None:
-        """Check the length of each gap between acknowledged commands, including the last gap before `end_ns`.
-
-        silenced:         the nodes that the fault paused or ended
-        start_ns, end_ns: a period in which this fault was the only one
-        """
-        acknowledgements = map(_acknowledged_ns, self._invoked_between(start_ns, end_ns))
-        acknowledged = sorted(at_ns for at_ns in acknowledgements if at_ns is not None and at_ns < end_ns)
-
-        # The first gap gets the longer limit, which allows for an election, unless the leader is known to be up. That
-        # is known only if the period begins with the fault, and the fault spared the node that led just before it.
-        # (The injection began at `inject_ns`, and was complete at `injected_ns`.)
-        leader = self._leader_at(fault.inject_ns)
-        has_leader = start_ns == fault.injected_ns and leader is not None and leader not in silenced
-        bound_ns = BOUND_NS if has_leader else LEADER_BOUND_NS
-
-        anomalies_before = len(self.anomalies)
-        since_ns = start_ns
-        for at_ns in acknowledged:
-            gap_ns = self._judge_gap(fault, silenced, since_ns, at_ns, bound_ns)
-            if since_ns == start_ns:
-                # The first gap has a statistic of its own, since it may include an election.
-                self.slowest_ns = max(self.slowest_ns, gap_ns)
-            else:
-                self.longest_gap_ns = max(self.longest_gap_ns, gap_ns)
-            since_ns = at_ns
-            bound_ns = BOUND_NS
-        self._judge_gap(fault, silenced, since_ns, end_ns, bound_ns)
-
-        if acknowledged or len(self.anomalies) > anomalies_before:
-            self.judged += 1
+    def _judge_outage(self, period: Period, writes: Writes) -> None:
+        earlier_count = len(self.anomalies)
+        has_leader = self._tests_outages and _spares_leader(self._history, period)
+        has_succeeded = False
+        for wait in writes.waits(period):
+            self._judge(period, wait, BOUND_NS if has_leader else self._limit_ns)
+            if has_succeeded:
+                self.longest_gap_ns = max(self.longest_gap_ns, wait.length_ns)
+            elif wait.succeeded:
+                self.slowest_first_ns = max(self.slowest_first_ns, wait.length_ns)
+                has_succeeded = True
+                has_leader = self._tests_outages
+        if has_succeeded or len(self.anomalies) > earlier_count:
+            self.outages_judged += 1
         else:
-            self.too_short += 1
+            self.outages_too_short += 1
 
-    def _judge_gap(
-        self,
-        fault: FaultWindow,
-        silenced: Sequence[str],
-        since_ns: int,
-        until_ns: int,
-        bound_ns: int,
-    ) -> int:
-        """Check one gap between acknowledged commands against `bound_ns`, and return how long clients waited in it.
+    def _judge_other(self, period: Period, wait: Wait) -> None:
+        assert self._promises
+        if period.is_fault_free:
+            self.longest_other_ns = max(self.longest_other_ns, wait.length_ns)
+            self._judge(period, wait, self._limit_ns)
+            return
+        if wait.length_ns < _REPORTED_FAILOVERS * (self._history.facts.get("failover_s") or 1) * NS_PER_S:
+            return
 
-        The wait starts at the first invocation in the gap. It ends at the last completion, at `until_ns` at the latest.
-        """
-        commands = self._invoked_between(since_ns, until_ns)
-        if not commands:
-            return 0
-        began_ns = commands[0].invoke.time_ns
-        ended_ns = min(until_ns, max(_completed_ns(call, until_ns) for call in commands))
-        took_ns = ended_ns - began_ns
-
-        # `judge` takes into account how long the host itself stalled in that time.
-        timeliness = judge(self._lag, began_ns, ended_ns, bound_ns)
-        symptom = f"no command was acknowledged for {seconds(took_ns)}"
-        during = f"during {fault.nemesis} of {listed(silenced)} (step {fault.step})"
-        if timeliness is Met.LATE:
-            others = listed(node for node in self._nodes if node not in silenced)
-            message = (
-                f"{symptom} after {name_call(commands[0])}, {during}, although {others} were up and a majority;"
-                f" the limit is {seconds(bound_ns)}"
+        # Check-quorum alone ends the term of a leader without a majority. Any other stall may also need pre-votes.
+        deaf_leader = _deaf_leader(self._history, period, wait)
+        if self._promises["check_quorum"] and (self._promises["pre_vote"] or deaf_leader):
+            self._judge(period, wait, self._limit_ns, deaf_leader)
+        else:
+            remedy = "check-quorum prevents it" if deaf_leader else "pre-vote and check-quorum prevent it"
+            self.warnings.append(
+                f"no write succeeded for {seconds(wait.length_ns)} while {period.describe()}."
+                f" Raft allows that; {remedy}"
             )
-            self.anomalies.append(
-                Anomaly("no-progress", message, (commands[0].invoke.index,), time_ns=began_ns)
+
+    def _judge(self, period: Period, wait: Wait, bound_ns: int, cause: Cause | None = None) -> None:
+        history = self._history
+        timeliness = judge(history.lag, wait.start_ns, wait.end_ns, bound_ns)
+        if timeliness is Met.IN_TIME:
+            return
+        message = f"no write succeeded for {seconds(wait.length_ns)} after {period.since}"
+        if period.absent and not period.partial_cut:
+            message += f", although only {period.describe()}"
+        else:
+            message += f", while {period.describe()}"
+        message += f"; the limit is {seconds(bound_ns)}"
+        if history.facts.get("writes_may_fail"):
+            self.warnings.append(
+                f"{message}. That is not judged, since a healthy system may refuse this workload's writes"
             )
-        elif timeliness is Met.HOST_TOO_SLOW:
-            self.unknown.append(f"{TOO_SLOW}: {symptom} {during}")
-        return took_ns
+            return
 
-    def _invoked_between(self, since_ns: int, until_ns: int) -> Sequence[Call]:
-        """Return the commands invoked between the two times, in order of invocation."""
-        first = bisect_left(self._invocation_times, since_ns)
-        end = bisect_left(self._invocation_times, until_ns)
-        return self._commands[first:end]
-
-    def _leader_at(self, at_ns: int) -> str | None:
-        """Return the leader at `at_ns` according to the event logs, or None. Among several, the highest term wins."""
-        latest_roles: dict[str, tuple[str, int]] = {}
-        for time_ns, node, role, term in self._role_changes:
-            if time_ns <= at_ns:
-                latest_roles[node] = role, term
-        leaders = [(term, node) for node, (role, term) in latest_roles.items() if role == "leader"]
-        if not leaders:
-            return None
-        _, leader = max(leaders)
-        return leader
+        is_final = period.end_ns == history.facts["phases"]["end"] and history.facts.get("recovered") is False
+        anomaly = Anomaly("no-recovery" if is_final else "no-progress", message, time_ns=wait.start_ns)
+        cause = cause or why_no_write(history, period.present, wait.start_ns, wait.end_ns)
+        self.add(timeliness, anomaly, cause, must_vote=period.present if period.absent else ())
 
 
-def _silenced(fault: FaultWindow) -> list[str]:
-    """Return the nodes that the fault's evidence shows as paused or ended."""
-    silenced = []
-    for by_node in fault.evidence.values():
-        if not isinstance(by_node, dict):
-            continue
-        for node, process in by_node.items():
-            if isinstance(process, dict) and (process.get("gone") is True or process.get("state") in STOPPED):
-                silenced.append(node)
-    return silenced
-
-
-def _commands(history: History) -> list[Call]:
-    """Return the calls that go through the Raft log and that clients send to the current leader.
-
-    Reads are left out, and so are calls addressed to a fixed node.
-    """
-    calls = list(history.calls())
-    logged_functions = {call.invoke.f for call in calls if _acknowledged_ns(call) is not None} - {"read"}
-    return [call for call in calls if call.invoke.f in logged_functions and call.invoke.node is None]
-
-
-def _acknowledged_ns(call: Call) -> int | None:
-    """Return when the call was answered with a log index, or None if it was not."""
-    completion = call.completion
-    if completion is None or completion.witness is None or completion.type == "info":
+def _deaf_leader(history: History, period: Period, wait: Wait) -> Cause | None:
+    """Find a leader that kept sending through the second half of a wait, although no majority could answer it."""
+    if history.raft is None or not history.raft.reigns:
         return None
-    return completion.time_ns
-
-
-def _completed_ns(call: Call, until_ns: int) -> int:
-    return call.completion.time_ns if call.completion is not None else until_ns
-
-
-def _role_changes(history: History) -> list[tuple[int, str, str, Any]]:
-    """Return every change of a role as (time_ns, node, role, term), in order of time."""
-    return [
-        (event["time_ns"], event["node"], event.get("role", "follower"), event["term"])
-        for event in events.timeline(history)
-        if event["event"] in ("boot", "role")
+    reigns = [reign for reign in history.raft.reigns.by_term() if reign.first.seen_ns < wait.end_ns]
+    if not reigns or reigns[-1].first.seen_ns > wait.start_ns:
+        return None
+    leader = reigns[-1].leader
+    heard = [node for node in period.present if (node, leader) not in period.partial_cut]
+    requests = [
+        request
+        for request in reigns[-1].requests
+        if isinstance(request.body, AppendEntries)
+        and wait.end_ns - wait.length_ns / 2 < request.seen_ns < wait.end_ns
     ]
+    if not requests or 2 * len(heard) > len(history.raft.setup.voters):
+        return None
+    text = f"{leader} heard no majority, but its heartbeats kept the others from electing a leader"
+    return Cause("deaf-leader", text, [requests[0], requests[-1]])
+
+
+def _spares_leader(history: History, period: Period) -> bool:
+    """Return whether the period begins with a fault that left the leader alone, according to the event logs."""
+    if period.fault is None:
+        return False
+    latest_roles = {
+        event["node"]: event
+        for event in events.timeline(history)
+        if event["event"] in ("boot", "role") and event["time_ns"] <= period.fault.inject_ns
+    }
+    leaders = [(event["term"], node) for node, event in latest_roles.items() if event.get("role") == "leader"]
+    return bool(leaders) and max(leaders)[1] in period.present

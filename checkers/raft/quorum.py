@@ -13,7 +13,8 @@ from dataclasses import dataclass, field
 from crosswind.checkers.history import Call, FaultWindow, History
 from crosswind.checkers.host import TOO_SLOW, Met, judge
 from crosswind.checkers.raft import events
-from crosswind.checkers.raft.recovery import conclude_delays, strikes_nodes
+from crosswind.checkers.raft.liveness.periods import strikes_nodes
+from crosswind.checkers.raft.recovery import conclude_delays
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, name_call, seconds
 

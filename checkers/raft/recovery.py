@@ -1,46 +1,96 @@
-"""Checks that the cluster recovers quickly, and that followers keep up with the leader.
+"""Checks that a cluster comes to rest without faults: each follower reaches the commit index, and elections end.
 
-The cluster must have a leader within 15 s after it starts, after each kill, and after each heal. While no fault is
-active, followers must apply each command soon after the leader does.
-
-Two things prove that there is a leader: a `commit` event that a node wrote as leader, or a response to a client.
+The orchestrator's event logs also show two limits of its requirements. It must have a leader within 15 s after it
+starts, and whenever a majority is connected. While no fault is active, followers must apply each command soon after the
+leader does. Two things prove that there is a leader: a `commit` event that it wrote, or a response to a client.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any, Protocol
 
-from crosswind.checkers.history import FaultWindow, History
+from crosswind.checkers.history import History
 from crosswind.checkers.host import TOO_SLOW, Met, judge, only_too_slow
 from crosswind.checkers.raft import events
+from crosswind.checkers.raft.liveness.elections import Elections
+from crosswind.checkers.raft.liveness.followers import CatchUps
+from crosswind.checkers.raft.liveness.periods import DEFAULT_LIMIT_NS, Period, periods_of, strikes_nodes
+from crosswind.checkers.raft.liveness.timeline import Timeline
 from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import NS_PER_S, count, name_event, seconds
 
 NAME = "recovery"
-LEADER_BOUND_NS = 15 * NS_PER_S
+LEADER_BOUND_NS = DEFAULT_LIMIT_NS
 FOLLOWER_BOUND_NS = NS_PER_S // 2
 # Of simulated disks (clusters/orchestrator/simulation/disk.py): the usual time of a sync, and the largest slowdown.
 USUAL_SYNC_MS = 1.0
 SLOWEST_SYNC = 20
-# The one service that control-plane nodes do not need.
-OBJECT_STORE = "minio"
 Event = dict[str, Any]
 
 
 def recovery(history: History) -> Verdict:
-    """Check that the cluster soon had a leader after each start, kill and heal, and that followers kept up."""
+    """Check the promises of liveness that hold without a fault, and for the orchestrator its further limits."""
     phases = history.facts.get("phases") or {}
     if "start" not in phases or "end" not in phases:
         return conclude(NAME, "", unknown=["the run did not record when it started and ended"])
+    periods = periods_of(history)
+    if "system" not in history.facts:
+        return _with_event_logs(history, periods)
+
+    rest = _Rest(history, periods)
+    rest.require_last_catch_up()
+    return conclude_delays(NAME, rest.summary, history, [rest], [], rest.evidence, rest.warnings)
+
+
+class _Rest:
+    """The findings about followers and elections."""
+
+    def __init__(self, history: History, periods: Sequence[Period]) -> None:
+        timeline = Timeline.of(history)
+        judged = [
+            period for period in periods if not period.after_damage and period.start_ns < timeline.until_ns
+        ]
+        catch_ups = CatchUps(history, [period for period in judged if period.is_fault_free], timeline)
+        elections = Elections(history, judged, timeline)
+        self.anomalies = catch_ups.anomalies + elections.anomalies
+        self.unknown = catch_ups.unknown + elections.unknown
+        self.warnings = elections.warnings
+        self.evidence = {
+            "slowest_catch_up_ms": round(catch_ups.slowest_ns / 1e6, 1),
+            "elections_without_fault": elections.unexplained_count,
+        }
+
+        self.summary = (
+            f"each follower reached the commit index within {seconds(catch_ups.slowest_ns)};"
+            f" {count(elections.unexplained_count, 'election')} without a fault"
+        )
+        is_end_judged = (
+            bool(judged) and judged[-1].end_ns == history.facts["phases"]["end"] <= timeline.until_ns
+        )
+        if not is_end_judged:
+            self.summary += (
+                "; the run's end was not judged, since a node or the recording was no longer whole"
+            )
+        self._still_behind = (
+            catch_ups.still_behind if is_end_judged and history.facts.get("recovered") else []
+        )
+
+    def require_last_catch_up(self) -> None:
+        """Leave the verdict undecided if the run has ended before a follower caught up."""
+        self.unknown += [
+            f"the run ended before {node} had reached the commit index" for node in self._still_behind
+        ]
+
+
+def _with_event_logs(history: History, periods: Sequence[Period]) -> Verdict:
     if len(_boots_ns(history)) < _majority(history):
         return conclude(NAME, "", unknown=["fewer than a majority of the nodes recorded a start"])
 
-    leaders = _Leaders(history)
+    leaders = _Leaders(history, periods)
     followers = _Followers(history)
     summary = (
         f"a leader within {seconds(leaders.slowest_ns)} after each start, kill and heal"
@@ -62,7 +112,12 @@ def recovery(history: History) -> Verdict:
         "commands_followed": followers.followed,
         "slowest_follower_ms": round(followers.slowest_ns / 1e6, 1),
     }
-    return conclude_delays(NAME, summary, history, [leaders, followers], vacuous, evidence)
+    if "liveness" not in history.facts:
+        return conclude_delays(NAME, summary, history, [leaders, followers], vacuous, evidence)
+    rest = _Rest(history, periods)
+    return conclude_delays(
+        NAME, summary, history, [rest, leaders, followers], vacuous, evidence | rest.evidence, rest.warnings
+    )
 
 
 class Delays(Protocol):
@@ -79,6 +134,7 @@ def conclude_delays(
     judged: Sequence[Delays],
     vacuous: Sequence[str],
     evidence: dict[str, Any],
+    warnings: Sequence[str] = (),
 ) -> Verdict:
     """Combine the findings about delays into a verdict.
 
@@ -88,7 +144,8 @@ def conclude_delays(
     judged:  the checks whose findings are combined
     vacuous: the reasons, if any, why the run could not have shown a delay
     """
-    reasons_to_withhold = [*events.gaps(history), *still_harmed(history)]
+    gaps = [] if "system" in history.facts else events.gaps(history)
+    reasons_to_withhold = [*gaps, *still_harmed(history)]
     unknown = [*reasons_to_withhold, *(reason for delays in judged for reason in delays.unknown)]
     anomalies: list[Anomaly] = []
     if not reasons_to_withhold:
@@ -99,34 +156,20 @@ def conclude_delays(
         anomalies=anomalies,
         unknown=unknown,
         vacuous=vacuous,
+        warnings=warnings,
         evidence={"host_too_slow": only_too_slow(unknown), **evidence},
     )
 
 
-@dataclass(frozen=True, slots=True)
-class _Moment:
-    """The time of a cluster start, a kill or a heal. The cluster must have a leader soon afterwards.
-
-    step:         the schedule step of the fault that was injected or healed
-    is_mandatory: whether the time limit holds even if another fault follows before it has expired
-    """
-
-    at_ns: int
-    name: str
-    step: int | None
-    is_mandatory: bool = False
-
-
 class _Leaders:
-    """Checks how soon the cluster had a leader after each start, kill and heal.
+    """Checks how soon the cluster had a leader after its start, and after each kill and heal that left it a majority.
 
     overtaken: the number of cases that could not be judged, because another fault started while there was still no
                leader and the time limit had not expired
     """
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, periods: Sequence[Period]) -> None:
         self._history = history
-        self._faults = [fault for fault in history.faults() if strikes_nodes(fault, history)]
         self._end_ns = history.facts["phases"]["end"]
         self._leader_evidence = _LeaderEvidence(history)
         self.anomalies: list[Anomaly] = []
@@ -134,97 +177,40 @@ class _Leaders:
         self.judged = 0
         self.overtaken = 0
         self.slowest_ns = 0
-        for moment in self._moments():
-            self._judge(moment)
 
-    def _moments(self) -> list[_Moment]:
-        """Return the start, the kills that leave a majority running, and the heals, in order of time."""
-        start = _Moment(_started_ns(self._history), "the start", None, is_mandatory=True)
-        # A fault counts as a kill if it can remove a leader (`deposes`), and restarts its nodes when it is healed.
-        kills = [
-            _Moment(
-                fault.injected_ns,
-                f"the {fault.nemesis} of {', '.join(fault.nodes)} (step {fault.step})",
-                fault.step,
-            )
-            for fault in self._faults
-            if fault.does.deposes and fault.does.restarts and self._majority_survives(fault)
-        ]
+        # No fault explains the lack of a first leader, since the faults begin only when it is overdue.
+        self._judge("the start", _started_ns(history), self._end_ns)
+        faults = list(history.faults())
+        heals_ns = {fault.healed_ns for fault in faults}
+        for period in periods:
+            follows_heal = period.is_fault_free and period.start_ns in heals_ns
+            follows_kill = period.fault and period.fault.does.restarts and not period.partial_cut
+            if follows_heal or follows_kill:
+                self._judge(period.since, period.start_ns, period.end_ns)
 
-        # After the last heal, the time limit always applies, provided that every fault was healed.
-        healed = [(fault.healed_ns, fault) for fault in self._faults if fault.healed_ns is not None]
-        final_heal_ns = None
-        if len(healed) == len(self._faults):
-            final_heal_ns = max((at_ns for at_ns, _ in healed), default=None)
-        heals = [
-            _Moment(
-                at_ns,
-                f"the heal of {fault.nemesis} (step {fault.step})",
-                fault.step,
-                is_mandatory=at_ns == final_heal_ns,
-            )
-            for at_ns, fault in healed
-        ]
-        return sorted([start, *kills, *heals], key=lambda moment: moment.at_ns)
-
-    def _majority_survives(self, fault: FaultWindow) -> bool:
-        nodes = events.nodes(self._history)
-        return 2 * len([node for node in nodes if node not in fault.nodes]) > len(nodes)
-
-    def _judge(self, moment: _Moment) -> None:
-        """Check that there was a leader in time after `moment`, unless another fault came first.
-
-        `judge` compares a span of time with a limit, and takes into account how long the host itself stalled.
-        """
-        recovered_ns = self._leader_evidence.after(moment.at_ns)
-        next_fault_ns = None if moment.is_mandatory else self._next_fault_ns(moment)
-        if next_fault_ns is not None and (recovered_ns is None or recovered_ns > next_fault_ns):
-            # Another fault began before a leader was seen. If the time limit had not expired yet, nothing can be said.
-            if judge(self._history.lag, moment.at_ns, next_fault_ns, LEADER_BOUND_NS) is Met.IN_TIME:
-                self.overtaken += 1
-                return
-            # The limit had expired by then. Judge the wait until that fault, and ignore any leader after it.
-            recovered_ns = None
-
-        # Without a leader, the wait lasted until the next fault, or else until the end of the run.
-        until_ns = recovered_ns
-        if until_ns is None:
-            until_ns = self._end_ns if next_fault_ns is None else next_fault_ns
-        took_ns = max(0, until_ns - moment.at_ns)
-        timeliness = judge(self._history.lag, moment.at_ns, until_ns, LEADER_BOUND_NS)
+    def _judge(self, since: str, start_ns: int, end_ns: int) -> None:
+        """Check that there was a leader in time after `start_ns`, unless the faults changed first, at `end_ns`."""
+        led_ns = self._leader_evidence.after(start_ns)
+        until_ns = end_ns if led_ns is None else min(led_ns, end_ns)
+        has_leader = until_ns == led_ns
+        took_ns = max(0, until_ns - start_ns)
+        timeliness = judge(self._history.lag, start_ns, until_ns, LEADER_BOUND_NS)
+        if timeliness is Met.IN_TIME and not has_leader and end_ns < self._end_ns:
+            self.overtaken += 1
+            return
 
         self.judged += 1
-        if recovered_ns is not None and timeliness is Met.IN_TIME:
-            self.slowest_ns = max(self.slowest_ns, took_ns)
-        elif timeliness is Met.LATE:
-            limit = seconds(LEADER_BOUND_NS)
-            message = f"no leader for {seconds(took_ns)} after {moment.name}; the limit is {limit}"
-            self.anomalies.append(Anomaly("no-leader", message, time_ns=moment.at_ns))
-        elif timeliness is Met.HOST_TOO_SLOW:
-            self.unknown.append(f"{TOO_SLOW}: {seconds(took_ns)} without a leader after {moment.name}")
-        else:
-            # No leader was seen, but the run ended before the limit expired.
-            self.unknown.append(
-                f"the run ended {seconds(took_ns)} after {moment.name}, before a leader was seen"
+        if timeliness is Met.LATE:
+            message = (
+                f"no leader for {seconds(took_ns)} after {since}; the limit is {seconds(LEADER_BOUND_NS)}"
             )
-
-    def _next_fault_ns(self, moment: _Moment) -> int | None:
-        """Return the earliest time at or after `moment` when another fault was active, or None.
-
-        From that time on, the other fault may be the reason why there is no leader.
-        """
-        active_times = [
-            max(moment.at_ns, fault.inject_ns)
-            for fault in self._faults
-            if fault.step != moment.step and (fault.healed_ns is None or fault.healed_ns > moment.at_ns)
-        ]
-        return min(active_times, default=None)
-
-
-def strikes_nodes(fault: FaultWindow, history: History) -> bool:
-    """Return whether the fault hits at least one control-plane node."""
-    others = (*(history.facts.get("workers") or ()), OBJECT_STORE)
-    return bool(fault.nodes) and not all(node in others for node in fault.nodes)
+            self.anomalies.append(Anomaly("no-leader", message, time_ns=start_ns))
+        elif timeliness is Met.HOST_TOO_SLOW:
+            self.unknown.append(f"{TOO_SLOW}: {seconds(took_ns)} without a leader after {since}")
+        elif has_leader:
+            self.slowest_ns = max(self.slowest_ns, took_ns)
+        else:
+            self.unknown.append(f"the run ended {seconds(took_ns)} after {since}, before a leader was seen")
 
 
 def _started_ns(history: History) -> int:

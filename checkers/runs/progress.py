@@ -3,6 +3,8 @@
 It is for systems that report only which node is the leader. The verdict is vacuous if a fault hit the leader but no
 other node took over. It is also vacuous if no operation succeeded during faults that hit only a minority of the nodes.
 Such a run could not have revealed the bugs that these faults trigger.
+
+For a Raft, `availability` and `recovery` judge the time limits (checkers/raft/liveness/).
 """
 
 from __future__ import annotations
@@ -15,6 +17,8 @@ from typing import TYPE_CHECKING, Any
 from crosswind._stored_texts import NOT_READY
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.host import TOO_SLOW, lag_within, only_too_slow
+from crosswind.checkers.raft.liveness.periods import damages
+from crosswind.checkers.raft.liveness.short_faults import advice_after, explained
 from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.runs.coverage import slow_connects
 from crosswind.checkers.runs.leaderships import count_changes, elected, failovers, observed
@@ -51,6 +55,8 @@ def progress(history: History) -> Verdict:
     # A roll call asks each node after the faults, so `_stuck` can check every node. Without one, it is known only
     # whether any operation succeeded.
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
+
+    anomalies = explained(history, anomalies)
 
     vacuous = [] if calls.functions("ok") else ["no operation succeeded"]
     vacuous += _no_takeover(history, faults)
@@ -121,7 +127,7 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
     phases = history.facts["phases"]
     faults = list(history.faults())
     # A node need not serve again if a fault damaged its data, or if the fault's evidence says so.
-    excused_nodes = {node for fault in faults if _damages(fault) for node in fault.nodes}
+    excused_nodes = {node for fault in faults if damages(fault) for node in fault.nodes}
     excused_nodes |= {node for fault in faults for node in fault.evidence.get("excused", ())}
 
     has_unhealed_fault = any(_is_still_in_force(history, fault) for fault in faults)
@@ -169,15 +175,6 @@ def _is_still_in_force(history: History, fault: FaultWindow) -> bool:
 
 def _only_restarts(fault: FaultWindow) -> bool:
     return fault.does.restarts and set(fault.does.harms) <= {"processes", "unsynced"}
-
-
-def _damages(fault: FaultWindow) -> bool:
-    """Return whether the fault damaged a node's data, which excuses the node from serving again.
-
-    Return False if the node was added to the cluster again as a new member, since it must then serve.
-    """
-    is_lasting = fault.target != "slow" and "added" not in fault.evidence
-    return fault.took_effect and "data" in fault.does.harms and is_lasting
 
 
 def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:
@@ -234,11 +231,14 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
     if all(fault.target in PARTIAL_CUTS for fault in faults_without_takeover):
         yield "the leader lost only some of its links, and no other node took over; raise --time-limit for more faults"
     else:
+        remedy = advice_after(history, faults_without_takeover) or (
+            f"Faults are made for failover_s = {failover_s:g}: raise it if a failover takes longer, or"
+            " have the system notice failures sooner"
+        )
         yield (
             f"the leader was hit by {count(len(faults_without_takeover), 'fault')}"
             f" of {_describe_lengths(faults_without_takeover)}, but no other node took"
-            f" over. Faults are made for failover_s = {failover_s:g}: raise it if a failover takes longer, or"
-            " have the system notice failures sooner"
+            f" over. {remedy}"
         )
 
 
@@ -266,9 +266,11 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
             remedy = "whether the healthy shards should have served is not checked"
         elif not has_leaders(history):
             remedy += "; if the data has no replicas, set has_replicas = False"
+        advice = advice_after(history, windows)
+        ending = f". {advice}" if advice else f"; {slow_connects(history) or remedy}"
         yield (
             f"no operation succeeded during {count(len(windows), 'fault')} of {_describe_lengths(windows)} that left"
-            f" most nodes alone; {slow_connects(history) or remedy}"
+            f" most nodes alone{ending}"
         )
 
 

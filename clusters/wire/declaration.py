@@ -51,6 +51,9 @@ class Declaration:
         _check_function("operation", raft.operation, "an entry")
         _check_function("decode", raft.decode, "a stream")
         translations = _translations_of(raft)
+        for argument, promise in (("pre_vote", raft.pre_vote), ("check_quorum", raft.check_quorum)):
+            if not isinstance(promise, bool):
+                raise ClusterError(f"Raft: {argument} is {promise!r:.60}; expected True or False")
         if not isinstance(raft.group, int | str | bytes | None):
             raise ClusterError(
                 f"Raft: group is {raft.group!r:.60}; expected one id: a number, a text or bytes"

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind._raft_messages import MESSAGES_FILE, InstallSnapshot, Line, Message, encode_line
+from crosswind._raft_replication import Replication
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.wire.declaration import Declaration
 from crosswind.clusters.wire.interception import Interception, Parcel
@@ -46,6 +47,7 @@ class RaftRecorder:
         self.transcript = Transcript(declaration, self._add_line)
         self._path = folder / _FILE
         self._is_full = False
+        self._replication = Replication()
         self._take: Callable[..., Awaitable[Any]] | None = None
         self._failed_take: Callable[..., Awaitable[Any]] | None = None
         self._following: asyncio.Task[None] | None = None
@@ -69,6 +71,9 @@ class RaftRecorder:
         self._path.write_bytes(b"")
         self._take = take
         self._following = asyncio.create_task(self._follow())
+
+    def follow(self) -> Replication:
+        return self._replication
 
     def stop(self) -> None:
         self._take = None
@@ -232,6 +237,8 @@ class RaftRecorder:
 
     def _add_line(self, line: Line) -> None:
         self._lines.append(line)
+        if isinstance(line, Message):
+            self._replication.add(line)
         if isinstance(line, Message) and isinstance(line.body, InstallSnapshot) and line.passed_ns:
             self.snapshots[line.receiver] += 1
 

@@ -20,6 +20,8 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator import object_store, sites
 from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.clusters.orchestrator.registry import CLUSTERS
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs
+from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness import simulation, worker_faults
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clock import Clock, now_s
@@ -194,6 +196,16 @@ class Orchestrator(System[Clouds]):
         )
 
     def facts(self, cluster: Clouds) -> RunFacts:
+        # Random settings of the simulator may make elections slow or frequent. Its watchdog has limits that fit them.
+        if isinstance(cluster, SimCluster) and cluster.knobs != Knobs(
+            snapshot_entries=cluster.knobs.snapshot_entries
+        ):
+            return {}
+        return {
+            "liveness": {"catch_up_s": LEADER_DEADLINE_S, "pre_vote": True, "check_quorum": True}
+        } | self._timing(cluster)
+
+    def _timing(self, cluster: Clouds) -> RunFacts:
         """Return the cluster's timing, if it is known, and if each node needs time to reach a majority."""
         if not isinstance(cluster, LocalCluster) or os.environ.get("RAFT_ELECTION_TIMEOUT_MS"):
             return {}

@@ -531,6 +531,12 @@ class UserSystem(System[Described]):
             "consistency": cluster.options.consistency,
             "misspelled": misspelled(cluster.description),
         }
+        if raft := cluster.description.raft:
+            facts["liveness"] = {
+                "catch_up_s": self.options.catch_up_s,
+                "pre_vote": raft.pre_vote,
+                "check_quorum": raft.check_quorum,
+            }
         if cluster.options.stale_reads:
             facts["stale_reads"] = True
         if isinstance(cluster, Versions):

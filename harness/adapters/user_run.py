@@ -22,6 +22,7 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.system.description import Description
 
 _EXIT_POLL_S = 0.5
+_FOLLOWERS_POLL_S = 0.05
 
 
 class UserClients(Clients):
@@ -106,11 +107,32 @@ class UserPhases:
         return cast(RunFacts, await self._cluster.traffic())
 
     async def catch_up(self) -> RunFacts:
-        await self._around.catch_up()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._around.catch_up())
+            group.create_task(self._wait_for_followers())
         facts = await self._wait_until_settled()
         if last_members := await self._cluster.last_members():
             facts["last_members"] = last_members
         return facts
+
+    async def _wait_for_followers(self) -> None:
+        """Wait until each voter of a Raft has acknowledged the commit index, or has had its time for that."""
+        recorder = self._cluster.raft_recorder
+        limit = in_force(self._cluster).limit
+        if recorder is None or limit is None:
+            return
+        await recorder.catch_up()
+        replication = recorder.follow()
+        index = replication.commit_index
+        is_over = limit.start()
+        while True:
+            # The checkers demand nothing of a node that has ended, nor after a gap in the recording.
+            is_judged = not (
+                self._cluster.exits or in_force(self._cluster).silenced or recorder.transcript.gaps
+            )
+            if not (is_judged and replication.behind(recorder.voters, index)) or is_over():
+                return
+            await asyncio.sleep(_FOLLOWERS_POLL_S)
 
     async def _wait_until_settled(self) -> RunFacts:
         """Wait for the system's `settled`, but leave time for the final reads."""

@@ -293,10 +293,15 @@ class Load:
                     await asyncio.sleep(PAUSE_S)
         return successes
 
-    def caller(self, node: str | None = None, *, final: bool = False) -> Caller:
-        """Return a client for single operations. It uses `node`, or any node if `node` is None."""
+    def caller(self, node: str | None = None, *, final: bool = False, retry: bool = False) -> Caller:
+        """Return a client for single operations. It uses `node`, or any node if `node` is None.
+
+        retry: whether a client with a session repeats its commands, and keeps that session after an unknown outcome
+        """
         extra_s = getattr(self.workload, "long_read_s", 0.0)
-        return Caller(self, Slot(0, self._site, node, role=self.workload.role, extra_s=extra_s), final=final)
+        return Caller(
+            self, Slot(0, self._site, node, retry, role=self.workload.role, extra_s=extra_s), final=final
+        )
 
     def unrecorded_client(self, node: str) -> Client:
         """Return a client that begins at this node. The history does not record what is done with it."""
@@ -579,6 +584,8 @@ class Caller:
 
             if completion.type == "ok":
                 self.ok += 1
+            elif completion.type == "info" and self._slot.retry:
+                self._process = self._load._new_process()
             elif completion.type == "info":
                 # The operation may still take effect, so the next one needs a new client.
                 self._client = None

@@ -6,11 +6,13 @@ import asyncio
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from itertools import count
+from itertools import chain, count
 from random import Random
+from typing import cast
 
 from crosswind.harness.clients.load import OPEN_TIMEOUT_S, Caller, Load
 from crosswind.harness.protocols import Client
+from crosswind.nemesis.raft.ports import Outcome
 from crosswind.workloads.keyed import Keyed
 from crosswind.workloads.workload import Operation
 
@@ -31,6 +33,7 @@ class ScenarioClients:
         self._rng = Random(f"{first_load.plan.seed}/scenario-clients")
         self._write_numbers = count()
         self._idle_callers: dict[str, list[Caller]] = defaultdict(list)
+        self._lasting_callers: dict[str, list[Caller]] = defaultdict(list)
 
     async def take_over(self, nodes: Sequence[str]) -> None:
         for load in self._loads:
@@ -56,18 +59,56 @@ class ScenarioClients:
 
     async def close(self) -> None:
         """Close the clients that were kept for the next scenario."""
-        for caller in self._all_idle_callers():
+        for caller in chain(self._all_idle_callers(), *self._lasting_callers.values()):
             await caller.close()
+        self._lasting_callers.clear()
         self._idle_callers.clear()
 
+    def entry_points(self, voters: Sequence[str]) -> Sequence[str]:
+        served = [node for node in self._load.clients.sites(self._load.workload.role).values() if node]
+        return voters if set(served) & set(voters) else served
+
     async def write(self, node: str) -> bool:
+        return await self._ask(node, self._next_write())
+
+    async def keep_writing(self, node: str, goes_on: Callable[[], bool], pause_s: float) -> Outcome:
+        async with self._load.caller(node) as caller:
+            if not await caller.connect():
+                return "fail"
+            while (outcome := (await caller.ask_drawn(self._next_write())).type) == "ok" and goes_on():
+                await asyncio.sleep(pause_s)
+        return cast(Outcome, outcome)
+
+    def _next_write(self) -> Callable[[Client], Operation]:
         workload = self._load.workload
         if not isinstance(workload, Keyed):
-            return await self._ask(node, self._load.probes()["write"])
+            return self._load.probes()["write"]
         # The keys take turns, so that one write does not cover up the loss of the one before it.
         keys = workload.keys.live
         write = workload.write_of(keys[next(self._write_numbers) % len(keys)], self._rng)
-        return await self._ask(node, lambda client: write)
+        return lambda client: write
+
+    async def retry_write(self, node: str) -> bool:
+        if not self._load.clients.has_sessions:
+            return await self.write(node)
+        # A stuck cluster opens no session. So this client keeps its own, even after an unknown outcome.
+        callers = self._lasting_callers[node]
+        caller = callers.pop() if callers else self._load.caller(node, retry=True)
+        try:
+            return await caller.connect() and (await caller.ask_drawn(self._next_write())).type == "ok"
+        finally:
+            callers.append(caller)
+
+    async def prepare_retries(self, nodes: Sequence[str]) -> None:
+        if self._load.clients.has_sessions:
+            new_nodes = [node for node in nodes if node not in self._lasting_callers]
+            for node in new_nodes:
+                self._lasting_callers[node] = [
+                    self._load.caller(node, retry=True) for _ in range(SESSIONS_PER_NODE)
+                ]
+            await asyncio.gather(
+                *(caller.connect() for node in new_nodes for caller in self._lasting_callers[node])
+            )
 
     async def read(self, node: str, on_invoke: Callable[[], None] = lambda: None) -> bool:
         draw_read = self._choose_read()

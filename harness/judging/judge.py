@@ -22,6 +22,7 @@ from crosswind.checkers.judging import OPTIONS, judge_of
 from crosswind.checkers.judging import judge as judge_as
 from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.online.stored import StoredOps, in_memory
+from crosswind.checkers.raft.availability import availability
 from crosswind.checkers.raft.messages.verdicts import COMMITTED_LOG, RULES
 from crosswind.checkers.runs.coverage import workload_coverage
 from crosswind.checkers.runs.deletes import about_deletes
@@ -72,7 +73,11 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
     parts = parts_of(run)
 
     names = _checker_names(run, has_parts=bool(parts))
-    verdicts = [_check(name, CHECKERS[name], run.history) for name in CHECKERS if name in names]
+    checkers = dict(CHECKERS)
+    if "liveness" in facts and (run.history.raft or "system" not in facts):
+        checkers["availability"] = partial(availability, tests_outages="availability" in names)
+        names |= {"availability", "recovery"}
+    verdicts = [_check(name, checker, run.history) for name, checker in checkers.items() if name in names]
     if facts.get("back_to_back", {}).get("may_skip"):
         # Such a run may leave a fault out, and `coverage` says so. That fault's checker then has nothing to judge.
         optional_checkers = _checkers_of_nemeses(run)
@@ -94,6 +99,8 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
             verdicts = [verdict for verdict in verdicts if verdict.valid is not Validity.VACUOUS]
         else:
             crash = crash or f"it was stopped ({stop_reason}), but the whole history shows no violation"
+    if (stall := facts.get("stalled")) and worst(verdicts) not in (Validity.NO, Validity.UNKNOWN):
+        crash = crash or f"{stall}, but the history does not prove that the system was stuck"
     if lost_machines := _lost_machines(facts):
         verdicts = list(map(_as_inconclusive, verdicts))
         crash = lost_machines
@@ -266,7 +273,9 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
         raise RecordError(f"{run.path}: {error}") from None
 
     # Without the final reads, some kinds of anomaly cannot be told from a late effect, so they are not reported.
-    ended_before_final_reads = _crash_of(run.meta) and "final_reads" not in run.history.facts
+    ended_before_final_reads = (
+        _crash_of(run.meta) or "stalled" in run.history.facts
+    ) and "final_reads" not in run.history.facts
     if ended_before_final_reads and not options.get("linearizable"):
         return [_without_anomalies(verdict, _NEED_FINAL_READS.get(model, ()))]
     if verdict.valid is Validity.NO:

@@ -12,6 +12,7 @@ from crosswind.harness.planning.plan import Plan, Planner, subject
 from crosswind.harness.planning.shapes import applicable
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.raft.fault import ALL_SCENARIOS, EACH_SCENARIO, Scenarios
+from crosswind.nemesis.raft.liveness.fault import EACH_LIVENESS_TEST
 from crosswind.nemesis.raft.scenario import Topic
 
 # The name of the first test of a class with `raft`. If its cluster does not work, no other test can.
@@ -127,7 +128,7 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
         sentence = "Cut links among five nodes, where two are no majority."
         large = {**settings, "nodes": _LARGE_CLUSTER}
         yield _Draft("five-nodes", sentence, "elections", workload, ("partition",), large)
-    for nemesis in EACH_SCENARIO:
+    for nemesis in (*EACH_LIVENESS_TEST, *EACH_SCENARIO):
         (scenario,) = nemesis.scenarios
         yield _Draft(scenario.name, scenario.summary, scenario.topic, workload, (nemesis.name,))
 

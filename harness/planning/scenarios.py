@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable
 from crosswind.clusters.disks.of_nodes import HasDisks
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.errors import PlanError
-from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import Nemesis
 from crosswind.nemesis.raft.cluster import VOTERS
 from crosswind.nemesis.raft.fault import Scenarios
@@ -34,7 +33,7 @@ def playable_scenarios(
 def check_voters(faults: Iterable[Nemesis], voter_count: int) -> None:
     """Raise PlanError if one of the faults is a scenario, and the cluster has the wrong size for it."""
     for fault in faults:
-        if declared(fault).is_scenario and voter_count != VOTERS:
+        if isinstance(fault, Scenarios) and fault.needs_exact_size and voter_count != VOTERS:
             raise PlanError.about(
                 f"--nemesis={fault.name}",
                 f"a scenario needs exactly {VOTERS} voters, and the cluster has {voter_count}; use --nodes={VOTERS},"

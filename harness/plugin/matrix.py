@@ -26,6 +26,7 @@ from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.raft.cluster import VOTERS
 from crosswind.nemesis.raft.fault import QUICK_SCENARIOS
+from crosswind.nemesis.raft.liveness.fault import EACH_LIVENESS_TEST, QUICK_LIVENESS_TESTS
 from crosswind.system.orchestrator.mutants import resolve
 
 # {a field of Plan: the value that the user has given}. These values override those of the matrix.
@@ -58,6 +59,7 @@ RUNS = (
 RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))
 # Scenarios bring about what random faults seldom do. All of them would take a minute, so this run has the quick ones.
 SCENARIOS_RUN = DefaultRun("append", (QUICK_SCENARIOS.name,), None, 600)
+LIVENESS_RUN = DefaultRun("register", (QUICK_LIVENESS_TESTS.name,), None, 100)
 # This fault takes the place of one that the cluster or the machine does not allow.
 FALLBACK = "kill"
 
@@ -68,6 +70,8 @@ JOB_SEEDS = 8
 FULL_LOAD_EVERY = 12
 # One seed in this many stops workers for long enough that the leader must notice.
 WORKERS_EVERY = 12
+# With these, a simulated run plays its test of liveness once, and has little load around it.
+LIVENESS_SETTINGS: Options = {"time_limit_s": 3, "rate": 20, "concurrency": 3, "snapshot_entries": 100}
 # The sweeps of neighbouring seeds share no run.
 SEEDS_APART = 1000
 
@@ -88,7 +92,7 @@ def add_matrix(selection: Selection, options: Options) -> None:
     if obstacle := _obstacle_to_scenarios(base):
         selection.left_out.append(f"the scenarios: {obstacle}")
     else:
-        runs.append(SCENARIOS_RUN)
+        runs += [SCENARIOS_RUN, LIVENESS_RUN]
     for offset, run in enumerate(runs):
         _add_run(selection, run, replace(base, seed=base.seed + offset), options)
 
@@ -108,6 +112,16 @@ def _add_sweeps(selection: Selection, options: Options) -> None:
         plans = tuple(replace(plan_of(seed), **{**options, "seed": seed}) for seed in seeds)
         selection.sweeps.append(ShortSweep(f"{name}-sweep-{base.variant}", plans))
         swept_plans += plans
+
+    liveness_plans = (
+        Plan(
+            "register",
+            (test.name,),
+            **{**LIVENESS_SETTINGS, **options, "cluster": SIMULATOR, "seed": first_seed + offset},
+        )
+        for offset, test in enumerate(EACH_LIVENESS_TEST)
+    )
+    selection.sweeps.append(ShortSweep(f"liveness-sweep-{base.variant}", tuple(liveness_plans)))
 
     command = ["pytest", "-m", "nemesis", "-k", "drills", f"--seed={base.seed}"]
     if base.mutant is not None:

@@ -229,7 +229,9 @@ def _recovery_findings(trial: Trial) -> list[SimulatedViolation]:
     """Return a finding for each way in which the cluster failed to recover after the last fault."""
     problems = []  # (kind, message)
     facts = trial.facts
-    if not facts.get("recovered"):
+    if stall := facts.get("stalled"):
+        problems.append(("no-progress", stall))
+    elif not facts.get("recovered"):
         problems.append(("no-recovery", "no command was acknowledged after the last fault was healed"))
     reads = facts.get("final_reads", {"wanted": 0, "answered": 0})
     if reads["answered"] < reads["wanted"]:

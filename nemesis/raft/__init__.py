@@ -1,6 +1,7 @@
 """Scenarios: faults that lead three Raft nodes, message by message, into a hard case of the paper.
 
 scenarios/     the scenarios. Each is a short function that steers a `RaftCluster`
+liveness/      the tests of liveness, which hold ordinary faults until the cluster makes progress
 scenario.py    what a scenario is, and how it says that it did not reach a step
 cluster.py     `RaftCluster`: the steps from which scenarios are written
 traffic.py     decides which messages pass, and remembers all that were sent

@@ -46,6 +46,8 @@ class Scenarios(BaseNemesis):
     """
 
     min_nodes = VOTERS
+    # Whether there must be no more voters than that.
+    needs_exact_size = True
     options = {"pick": PICK, "timeout_ms": Range(100, 600_000)}
 
     def __init__(
@@ -82,7 +84,7 @@ class Scenarios(BaseNemesis):
             for scenario in scenarios
             if scenario.crash is not None and scenario.crash in obstacles
         }
-        return Scenarios(self.name, scenarios, left_out)
+        return type(self)(self.name, scenarios, left_out)
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         count = max(1, round((setting.time_limit_s - FIRST_S - CALM_AT_END_S) / INTERVAL_S))

@@ -29,13 +29,21 @@ class Outages:
         self._down: dict[str, Crash] = {}
         self._paused: list[str] = []
         self._stalled: list[str] = []
-        self._starts: list[asyncio.Task[object]] = []
+        self._starts: list[tuple[Sequence[str], asyncio.Task[None]]] = []
 
     def is_down(self, node: str) -> bool:
         """Return whether any fault has ended this node, and no start has succeeded since."""
         return self._in_force.silenced.get(node) == "down"
 
+    @property
+    def is_starting(self) -> bool:
+        """Return whether a `start` still waits for its nodes to be ready."""
+        return not all(start.done() for _, start in self._starts)
+
     async def crash(self, node: str, how: Crash) -> None:
+        # A start that still waits for this node would take its end for a failure.
+        if unready := [start for nodes, start in self._starts if node in nodes]:
+            await asyncio.wait(unready)
         self._down[node] = how
         self._in_force.silence([node], "down")
         if how == "power-off" and "power" in self._cluster.capabilities:
@@ -81,8 +89,9 @@ class Outages:
             if how := self._down.pop(node, None):
                 self.restarts.append({"node": node, "time_ns": self._in_force.now_ns(), "after": how})
         self._record_span()
-        self._starts.append(asyncio.create_task(self._start(nodes)))
-        await asyncio.wait(self._starts[-1:], timeout=timeout_s)
+        start = asyncio.create_task(self._start(nodes))
+        self._starts.append((nodes, start))
+        await asyncio.wait([start], timeout=timeout_s)
 
     async def restore(self) -> None:
         """Undo all that is left, even if a part of that fails. Raises the first error."""
@@ -93,7 +102,7 @@ class Outages:
         )
         if self._down:
             await self.start(list(self._down), 0.0)
-        starts = self._starts
+        starts = [start for _, start in self._starts]
         self._starts = []
         for outcome in [*outcomes, *await asyncio.gather(*starts, return_exceptions=True)]:
             if isinstance(outcome, Exception):

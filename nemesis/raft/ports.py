@@ -6,7 +6,11 @@ from collections.abc import Callable, Sequence
 from typing import Literal, Protocol
 
 from crosswind._raft_messages import Message
-from crosswind.nemesis.nemesis import CanKill, CanPause
+from crosswind._raft_replication import Replication
+from crosswind.nemesis.nemesis import CanCut, CanKill, CanPause
+
+# How a client's operation has ended.
+Outcome = Literal["ok", "fail", "info"]
 
 
 class Parcel(Protocol):
@@ -40,6 +44,12 @@ class RaftLinks(Protocol):
     @property
     def voters(self) -> Sequence[str]: ...
 
+    def follow(self) -> Replication:
+        """Return the state that the messages show, which is kept up to date from now on. No message waits for it."""
+
+    async def catch_up(self) -> None:
+        """Wait until that state includes all messages so far."""
+
     async def intercept(self, on_parcel: Callable[[Parcel], None]) -> None:
         """Make every message wait from now on, and pass its parcel to `on_parcel`."""
 
@@ -66,6 +76,24 @@ class CanSteerRaft(CanKill, CanPause, Protocol):
         """Undo `stall_syncs`."""
 
 
+class CanTestLiveness(CanSteerRaft, CanCut, Protocol):
+    """A cluster with the capabilities "raft" and "cut"."""
+
+
+class TimeLimit(Protocol):
+    """How soon a system promises to make progress, and whether it also does so where Raft's paper does not."""
+
+    @property
+    def seconds(self) -> float: ...
+    @property
+    def has_pre_vote(self) -> bool: ...
+    @property
+    def has_check_quorum(self) -> bool: ...
+
+    def start(self) -> Callable[[], bool]:
+        """Begin a wait. Return a function that tells whether its time is up. A slow host extends that time."""
+
+
 class ScenarioClients(Protocol):
     """The clients of a run, as a scenario uses them. The history records their operations like any others."""
 
@@ -74,6 +102,18 @@ class ScenarioClients(Protocol):
 
     def hand_back(self) -> None:
         """Let the load go on. This is idempotent."""
+
+    def entry_points(self, voters: Sequence[str]) -> Sequence[str]:
+        """Return the nodes to which clients can send: the voters, or else the nodes in front of them."""
+
+    async def prepare_retries(self, nodes: Sequence[str]) -> None:
+        """Open the sessions that `retry_write` needs, while the cluster still works."""
+
+    async def retry_write(self, node: str) -> bool:
+        """Do the same as `write`, with a client that can go on trying while the cluster is stuck."""
+
+    async def keep_writing(self, node: str, goes_on: Callable[[], bool], pause_s: float) -> Outcome:
+        """Write at a node with one client, while its writes succeed and `goes_on`. Return the last outcome."""
 
     async def write(self, node: str) -> bool:
         """Send a write to a node, and return whether it was acknowledged."""

@@ -95,6 +95,11 @@ def _fault_events(measured: Measured, since_ns: int) -> Iterator[tuple[int, tupl
 
 def _scenario_events(fault: FaultWindow, since_ns: int) -> Iterator[tuple[int, tuple[str, ...], str]]:
     yield fault.inject_ns, (), f"scenario: {fault.target}"
+    if "held" in fault.evidence:  # A test of liveness names each of its faults.
+        for held in fault.evidence["held"][1:]:
+            if held["until_ns"] >= since_ns:
+                yield held["from_ns"], (), held["since"]
+        return
     for restart in fault.evidence.get("restarts", ()):
         if restart["time_ns"] >= since_ns:
             yield restart["time_ns"], (restart["node"],), f"restart after {restart['after']}"

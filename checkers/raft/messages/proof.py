@@ -51,7 +51,8 @@ def _describe(body: Body) -> str:
     """Describe a message. 7@2 is the entry with index 7 and term 2."""
     match body:
         case RequestVote():
-            return f"RequestVote term={body.term} last={body.last_log_index}@{body.last_log_term}"
+            call = "PreVote" if body.is_pre_vote else "RequestVote"
+            return f"{call} term={body.term} last={body.last_log_index}@{body.last_log_term}"
         case RequestVoteReply():
             return f"vote {'granted' if body.vote_granted else 'refused'}, term={body.term}"
         case AppendEntries():

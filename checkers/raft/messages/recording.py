@@ -93,10 +93,13 @@ class Recording:
     @cached_property
     def messages(self) -> list[Paired]:
         """Return the messages in order of time. Pre-votes are left out, since they bind nobody."""
+        return [pair for pair in self.with_pre_votes if not _is_pre_vote(pair[1] or pair[0])]
+
+    @cached_property
+    def with_pre_votes(self) -> list[Paired]:
         messages = [line for line in self._lines if isinstance(line, Message)]
         messages.sort(key=attrgetter("seen_ns"))
-        pairs = _paired(with_distinct_start(_without_wrong_boots(messages)))
-        return [pair for pair in pairs if not _is_pre_vote(pair[1] or pair[0])]
+        return list(_paired(with_distinct_start(_without_wrong_boots(messages))))
 
     @cached_property
     def ballots(self) -> list[Paired]:

@@ -505,6 +505,8 @@ class SimNode:
             size_bytes += len(message.snapshot.data)
         if self.checks is not None:
             self.checks.sends(to, message)
+        if world.raft_links.replication is not None:
+            world.raft_links.note(self.name, to, message)
         if world.raft_links.is_intercepting:
             world.raft_links.add(
                 self.name, to, message, partial(self._send_released, to, size_bytes, message)

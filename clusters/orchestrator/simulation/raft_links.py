@@ -12,6 +12,7 @@ from itertools import count
 from typing import Literal, NamedTuple
 
 from crosswind import _raft_messages as recorded
+from crosswind._raft_replication import Replication
 from crosswind.system.orchestrator.raft import messages as raft
 
 # Sends a message over the simulated network, and calls its argument when the message arrives.
@@ -67,10 +68,24 @@ class SimRaftLinks:
         self._parcels: list[Parcel] = []
         self._connections: dict[_Route, int] = {}
         self._numbers = count(1)
+        # Only the tests of liveness pay for this.
+        self.replication: Replication | None = None
 
     @property
     def is_intercepting(self) -> bool:
         return self._on_parcel is not None
+
+    def follow(self) -> Replication:
+        if self.replication is None:
+            self.replication = Replication()
+        return self.replication
+
+    async def catch_up(self) -> None:
+        """Do nothing, since each message is noted when it is sent."""
+
+    def note(self, sender: str, receiver: str, message: raft.Message) -> None:
+        """Take a message into the state that `follow` has returned."""
+        self.follow().add(recorded.Message(sender, receiver, self._now_ns(), body_of(message)))
 
     async def intercept(self, on_parcel: Callable[[Parcel], None]) -> None:
         self._on_parcel = on_parcel

@@ -83,8 +83,8 @@ def test_under_a_leader_that_nothing_harms_they_may_not_stand_still_for_long() -
     did = [*went_on(1, 5), *hung(5, 12)]
     verdict = availability(did, outage(["n3"], 5 * S, 12 * S))
     assert [anomaly.kind for anomaly in verdict.anomalies] == ["no-progress"]
-    assert "no command was acknowledged for 6.5 s after append" in verdict.summary
-    assert "during stop of n3 (step 1), although n1 and n2 were up" in verdict.summary
+    assert "no write succeeded for 6.5 s" in verdict.summary
+    assert "after the stop of n3 (step 1), although only n3 was down" in verdict.summary
     assert "the limit is 5.0 s" in verdict.summary
     assert availability(did, outage(["n1"], 5 * S, 12 * S)).valid is Validity.VACUOUS, "an election may last"
     assert availability(did, outage(["n3"], 5 * S, 9.9 * S)).valid is Validity.VACUOUS, "over too soon"
@@ -106,7 +106,7 @@ def test_once_they_go_on_they_may_not_stop_again() -> None:
     for nodes in (["n3"], ["n1"]):
         verdict = availability(did, outage(nodes, 5 * S, 20 * S))
         assert verdict.valid is Validity.NO, verdict.summary
-        assert "no command was acknowledged for 7" in verdict.summary
+        assert "no write succeeded for 7" in verdict.summary
     assert availability(did, outage(["n3"], 5 * S, 11 * S)).valid is Validity.YES, "the outage was over"
 
 
@@ -149,17 +149,16 @@ def test_a_command_that_changed_nothing_was_still_acknowledged() -> None:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "said"),
+    ("nodes", "nemesis"),
     [
-        (["n2", "n3"], None),  # no minority
-        (["w1"], None),  # no voter
-        (["n3"], {"pid": 7, "gone": False}),
-        (["n3"], {"rtt_ms": 80}),  # slow, not silenced
+        (["n2", "n3"], "stop"),  # no minority
+        (["w1"], "stop"),  # no voter
+        (["n3"], "latency"),  # slow, not silenced
     ],
 )
-def test_other_faults_are_not_judged(nodes: list[str], said: dict[str, Any] | None) -> None:
+def test_other_faults_are_not_judged(nodes: list[str], nemesis: str) -> None:
     did = [*went_on(1, 5), *hung(5, 12)]
-    assert availability(did, outage(nodes, 5 * S, 12 * S, said=said)).valid is Validity.VACUOUS
+    assert availability(did, outage(nodes, 5 * S, 12 * S, nemesis=nemesis)).valid is Validity.VACUOUS
     unproven = outage(["n3"], 5 * S, 12 * S, took_effect=False)
     assert availability(did, unproven).valid is Validity.VACUOUS
 
@@ -170,7 +169,7 @@ def test_who_stands_still_is_silenced_too(state: str) -> None:
     assert availability(went_on(1, 20), paused).valid is Validity.YES
     verdict = availability([*went_on(1, 5), *hung(5, 12)], paused)
     assert verdict.valid is Validity.NO
-    assert "during pause of n3" in verdict.summary
+    assert "after the pause of n3" in verdict.summary
 
 
 def test_a_cloud_is_its_control_plane_node_and_more() -> None:
@@ -220,7 +219,7 @@ def test_a_slow_host_is_no_fault_of_the_system() -> None:
     stop = outage(["n3"], 5 * S, 24 * S)
     slow = availability(did, stop, lag=[(14 * S * MS, 8 * S * MS)])
     assert slow.valid is Validity.UNKNOWN
-    assert slow.summary.startswith("host too slow: no command was acknowledged for 18.5 s")
+    assert slow.summary.startswith("host too slow: no write succeeded for 18.5 s")
     assert slow.evidence["host_too_slow"] is True
 
 

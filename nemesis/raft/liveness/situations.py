@@ -1,0 +1,299 @@
+"""The tests of liveness. Each takes out as many nodes as may fail, so that the majority needs all others."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from crosswind.nemesis.raft.liveness.cluster import LiveCluster
+from crosswind.nemesis.raft.liveness.held import Absence
+from crosswind.nemesis.raft.scenario import RuledOut, Scenario
+
+# A repair that gains one entry in 50 ms needs twice the usual limit for so many. More cost CPU in every test.
+_FAR = 600
+# Many systems take a snapshot after 1,000 entries.
+_PAST_A_SNAPSHOT = 1100
+# More than the usual window or queue for one peer holds.
+_FULL_QUEUE = 280
+# Each of these clients blocks a thread of the leader. Many more would exhaust the pool of a correct server.
+_STRANDED = 40
+_MIN_STRANDED = 4
+_STRANDING_PAUSE_S = 0.05
+_SHORT_ABSENCES = 20
+_MIN_SHORT_ABSENCES = 5
+_MAX_ABSENCE_S = 30.0
+# A node that needs this share of its absence to catch up probably waits for a backoff.
+_BACKOFF_SHARE = 0.15
+# The checker needs three elections, and the host may explain a few more.
+_ENOUGH_ELECTIONS = 7
+_TRICKLE_S = 0.4
+
+
+async def nodes_down(raft: LiveCluster) -> None:
+    """Kill each node in turn, until the others commit."""
+    await _each_in_turn(raft, "down")
+
+
+async def nodes_paused(raft: LiveCluster) -> None:
+    """Pause each node in turn, until the others commit."""
+    await raft.go_on_without(raft.minority(), "paused")
+    raft.shown.append(f"{await raft.write_many(_FULL_QUEUE)} writes waited for a paused follower")
+    await raft.reunite()
+    await _each_in_turn(raft, "paused")
+
+
+async def nodes_cut_off(raft: LiveCluster) -> None:
+    """Cut each node off silently in turn, until the others commit."""
+    await _each_in_turn(raft, "cut off")
+
+
+async def _each_in_turn(raft: LiveCluster, how: Absence) -> None:
+    # This order takes out a follower first, and then the leader if that has not had its turn.
+    remaining = [*raft.followers, raft.leader]
+    node = remaining[0]
+    while remaining:
+        remaining.remove(node)
+        await raft.go_on_without(raft.minority(node), how)
+        await raft.reunite()
+        await raft.commit(1)
+        node = raft.leader if raft.leader in remaining or not remaining else remaining[0]
+    raft.shown.append(f"each node was {how}, and the others committed")
+
+
+async def far_behind(raft: LiveCluster) -> None:
+    """Let a follower miss hundreds of entries, and then let a new leader need it."""
+    behind = raft.minority()
+    await raft.go_on_without(behind, "down")
+    raft.shown.append(f"{behind[0]} missed {await raft.write_many(_FAR)} writes, and a new leader needed it")
+    await raft.swap(raft.minority(raft.leader, but=behind))
+
+
+async def conflicting_tail(raft: LiveCluster) -> None:
+    """Leave a deposed leader with many entries that conflict, and then let the majority need it."""
+    deposed = await _strand_entries(raft)
+    raft.shown.append(f"{await raft.write_many(_FULL_QUEUE)} writes replaced them")
+    await raft.swap(raft.minority(raft.leader, but=deposed))
+
+
+async def longer_log_loses(raft: LiveCluster) -> None:
+    """Leave two nodes, of which only the one with the shorter log can win."""
+    deposed = await _strand_entries(raft)
+    await raft.swap(raft.minority(raft.leader, but=deposed))
+    await raft.reunite()
+    await raft.make_lead(deposed[0])
+
+
+async def _strand_entries(raft: LiveCluster) -> list[str]:
+    """Cut the leader off while clients write at it, and let the others go on. Return the nodes that are cut off."""
+    group = raft.minority(raft.leader)
+    await _interrupt_writers(raft, lambda: raft.faults.take_out(group, "cut off"))
+    await raft.commit(1)
+    return group
+
+
+async def _interrupt_writers(raft: LiveCluster, take_majority: Callable[[], Awaitable[None]]) -> None:
+    """Take the leader's majority away while many clients write, and wait until they have given up.
+
+    They must write already, since a leader with check-quorum soon takes no more writes.
+    """
+    leader = raft.leader
+    until_s = raft.now_s() + raft.timeout_s
+    success_count = 0
+
+    def goes_on() -> bool:
+        nonlocal success_count
+        success_count += 1
+        return raft.now_s() < until_s
+
+    writers = raft.start_writers(_STRANDED, goes_on, _STRANDING_PAUSE_S)
+    while success_count < _STRANDED and not all(writer.done() for writer in writers):
+        await asyncio.sleep(_STRANDING_PAUSE_S)
+    waiting = [writer for writer in writers if not writer.done()]
+    await take_majority()
+    unanswered_count = (await asyncio.gather(*waiting)).count("info")
+    raft.require("writes wait at a leader that has lost its majority", unanswered_count >= _MIN_STRANDED)
+    raft.shown.append(f"{unanswered_count} writes got no result from {leader}")
+
+
+async def needs_snapshot(raft: LiveCluster) -> None:
+    """Let a follower need a snapshot twice, and then let it lead."""
+    behind = raft.minority()
+    node = behind[0]
+    earlier_count = raft.replication.snapshots[node]
+    for _ in range(2):
+        await raft.go_on_without(behind, "down")
+        missed_count = await raft.write_many(_PAST_A_SNAPSHOT)
+        await raft.swap(raft.minority(but=behind))
+        await raft.reunite()
+        if raft.replication.snapshots[node] == earlier_count:
+            raise RuledOut(
+                f"a follower that had missed {missed_count:,} writes caught up without a snapshot; to test snapshots,"
+                " let the nodes shorten their logs after about 100 entries"
+            )
+    raft.shown.append(f"{node} got a snapshot, and the majority needed it")
+    await raft.make_lead(node)
+
+
+async def one_can_win(raft: LiveCluster) -> None:
+    """Let each node in turn be the only one of the remaining nodes that can win."""
+    for node in [*raft.followers, raft.leader]:
+        await raft.make_lead(node)
+        await raft.reunite()
+    raft.shown.append("each node was the only one that could win")
+
+
+async def majority_restarts(raft: LiveCluster) -> None:
+    """Kill all nodes, and start only a majority of them, one long after the other."""
+    absent = raft.minority(raft.leader)
+    first, *others = (node for node in raft.nodes if node not in absent)
+    await raft.faults.take_out(raft.nodes, "down")
+    await raft.faults.bring_back([first, *others])
+    await raft.commit()
+
+    # A node that is alone loses several elections, and must still stand afterwards.
+    await raft.faults.take_out([first, *others], "down")
+    await raft.faults.bring_back([first])
+    await asyncio.sleep(raft.timeout_s / 3)
+    await raft.faults.bring_back(absent if len(absent) == len(others) else others)
+    await raft.commit()
+    raft.shown.append("a majority started without the other nodes")
+
+
+async def long_absence(raft: LiveCluster) -> None:
+    """Keep a follower down for as long as the limit, and then let the majority need it."""
+    absence_s = min(raft.limit.seconds, _MAX_ABSENCE_S)
+    needed_s = await _return_after(raft, absence_s)
+    if needed_s > max(_BACKOFF_SHARE * absence_s, raft.timeout_s / 2):
+        # The leader has probably tried again just now. A node that returns right after that try waits the longest.
+        await raft.reunite()
+        await _return_after(raft, absence_s + needed_s)
+
+
+async def _return_after(raft: LiveCluster, absence_s: float) -> float:
+    """Bring a follower back after this time in place of another, and return how long the next write took."""
+    absent = raft.minority()
+    await raft.go_on_without(absent, "down")
+    await _write_now_and_then(raft, absence_s)
+    raft.shown.append(f"{absent[0]} was down for {absence_s:.0f} s")
+    returned_s = raft.now_s()
+    await raft.swap(raft.minority(but=absent))
+    return raft.now_s() - returned_s
+
+
+async def short_absences(raft: LiveCluster) -> None:
+    """Restart a follower many times under writes, and then let the majority need it."""
+    node = raft.followers[0]
+    until_s = raft.now_s() + raft.timeout_s
+    count = 0
+    while count < _MIN_SHORT_ABSENCES or (count < _SHORT_ABSENCES and raft.now_s() < until_s):
+        await raft.go_on_without([node], "down")
+        await raft.reunite()
+        count += 1
+    raft.shown.append(f"{node} was down {count} times")
+    await raft.go_on_without(raft.minority(but=[node]), "down")
+
+
+async def clients_give_up(raft: LiveCluster) -> None:
+    """Let clients give up while the leader has no majority, and then commit their entries there."""
+    leader = raft.leader
+    followers = raft.followers
+    await _interrupt_writers(raft, lambda: raft.faults.take_out(followers, "down"))
+    # The old leader has the longest log, so it is the only one of a bare majority that can win.
+    await raft.faults.bring_back(followers[: len(raft.nodes) // 2])
+    await raft.commit()
+    await raft.reunite()
+    if raft.leader != leader:
+        await raft.make_lead(leader)
+
+
+async def idle(raft: LiveCluster) -> None:
+    """Send nothing for several election timeouts, and then write."""
+    await _watch_elections(raft, lambda: asyncio.sleep(_TRICKLE_S), "idle")
+    await raft.commit()
+
+
+async def busy(raft: LiveCluster) -> None:
+    """Write without a break for several election timeouts."""
+
+    async def write() -> None:
+        until_s = raft.now_s() + raft.timeout_s / 2
+        # Together they write more often than any leader sends heartbeats.
+        await asyncio.gather(*raft.start_writers(3, lambda: raft.now_s() < until_s, raft.timeout_s / 250))
+        await raft.commit(1)
+
+    await _watch_elections(raft, write, "busy")
+    await raft.catch_up()
+
+
+async def _watch_elections(raft: LiveCluster, spend_time: Callable[[], Awaitable[None]], state: str) -> None:
+    """Go on until no election has happened for a timeout, or until there have been too many."""
+    started_s = raft.now_s()
+    first_count = raft.replication.reign_count
+    until_s = started_s + raft.timeout_s
+    while raft.now_s() < until_s and raft.replication.reign_count < first_count + _ENOUGH_ELECTIONS:
+        earlier_count = raft.replication.reign_count
+        await spend_time()
+        if raft.replication.reign_count > earlier_count:
+            until_s = raft.now_s() + max(raft.timeout_s, raft.limit.seconds / 2)
+    raft.shown.append(f"the cluster was {state} for {raft.now_s() - started_s:.0f} s")
+
+
+async def follower_returns(raft: LiveCluster) -> None:
+    """Cut a follower off for several election timeouts, and see whether its return deposes the leader."""
+    node = raft.followers[0]
+    await raft.go_on_without([node], "cut off")
+    await _write_now_and_then(raft, raft.timeout_s / 2)
+    await raft.reunite()
+    await raft.commit()
+    raft.shown.append(f"{node} returned after {raft.timeout_s / 2:.1f} s")
+
+
+async def partial_cuts(raft: LiveCluster) -> None:
+    """Let the leader hear nobody, and then cut only its link to one follower."""
+    await raft.faults.deafen(raft.leader)
+    await _try_partial_cut(raft, is_promised=raft.limit.has_check_quorum)
+    await raft.faults.cut_link(raft.leader, raft.followers[0])
+    await _try_partial_cut(raft, is_promised=raft.limit.has_check_quorum and raft.limit.has_pre_vote)
+    raft.shown.append("a leader heard nobody, and one lost a single link")
+
+
+async def _try_partial_cut(raft: LiveCluster, *, is_promised: bool) -> None:
+    """Write under a partial partition, and mend it. Wait for the whole limit only if the system promises progress."""
+    until_s = raft.now_s() + raft.timeout_s / 2
+    while raft.now_s() < until_s:
+        await raft.write_before(raft.limit.start() if is_promised else lambda: raft.now_s() >= until_s)
+        await asyncio.sleep(_TRICKLE_S / 2)
+    await raft.faults.mend()
+    await raft.commit()
+    await raft.catch_up()
+
+
+async def _write_now_and_then(raft: LiveCluster, length_s: float) -> None:
+    until_s = raft.now_s() + length_s
+    while raft.now_s() < until_s:
+        await asyncio.sleep(_TRICKLE_S)
+        await raft.commit(1)
+
+
+# The longest comes first, so that tests which run side by side end at about the same time.
+TESTS = tuple(
+    Scenario.of(steer, "kill" if kills else None, topic="liveness")
+    for steer, kills in (
+        (long_absence, True),
+        (nodes_down, True),
+        (nodes_paused, False),
+        (nodes_cut_off, False),
+        (far_behind, True),
+        (conflicting_tail, True),
+        (needs_snapshot, True),
+        (clients_give_up, True),
+        (idle, False),
+        (busy, False),
+        (one_can_win, True),
+        (longer_log_loses, True),
+        (majority_restarts, True),
+        (short_absences, True),
+        (follower_returns, False),
+        (partial_cuts, False),
+    )
+)
