@@ -40,6 +40,7 @@ from crosswind.harness.trial import Progress, Trial, system_under_test
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import FILE, to_json, write
 from crosswind.reports import words
+from crosswind.reports.measure import measure
 from crosswind.reports.page.html import render
 from crosswind.reports.page.index import write_index
 from crosswind.reports.passing import conditions, situations_of
@@ -57,6 +58,7 @@ from crosswind.reports.stored.record import (
     skim,
 )
 from crosswind.reports.terminal.text import figures, findings_of, story
+from crosswind.reports.write_gap import WriteGap, longest_write_gap
 
 RUNS = record.RUNS
 
@@ -77,6 +79,7 @@ class Result:
     schedule:   the steps of its faults
     conditions: where it ran and under which proven faults, in words
     situations: how often the orchestrator met each hard situation, such as "a truncated log"
+    write_gap:  its longest time without a successful write, which has `duration_ns`; None if no client wrote
     times: for a class with `raft`, how long its first election, its failovers and its replication took
     """
 
@@ -91,6 +94,7 @@ class Result:
     schedule: tuple[Step, ...] = ()
     conditions: str = ""
     situations: dict[str, int] = field(default_factory=dict)
+    write_gap: WriteGap | None = None
     times: Times | None = field(default=None, repr=False, kw_only=True)
 
 
@@ -226,6 +230,7 @@ def run_and_report(
         schedule=tuple(run.trial.schedule),
         conditions=conditions(judged_run),
         situations=situations_of(judged_run),
+        write_gap=longest_write_gap(measure(judged_run.history)),
         times=times_of(judged_run),
     )
 

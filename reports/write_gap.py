@@ -13,7 +13,7 @@ from crosswind.reports.measure import OUTCOMES, Measured, Numbers, phases
 from crosswind.reports.spans import fault_end_ns
 
 TITLE = "longest time without a successful write"
-# Outside the usual load, clients that pause for longer after a refusal have stopped trying.
+# During a scenario, clients that pause for longer after a refusal have stopped trying.
 _MAX_RETRY_PAUSE_NS = 500_000_000
 
 
@@ -52,12 +52,14 @@ def longest_write_gap(measured: Measured) -> WriteGap | None:
 
 def _write_times(measured: Measured) -> tuple[Numbers, Numbers, Numbers]:
     """Return when writes began, when they ended, and when they succeeded, each sorted by itself."""
+    # Before the load the system still starts. After its recovery, writes only probe single nodes, which may refuse.
     load_ns = phases(measured.history)["load"]
+    recovered_ns = phases(measured.history).get("recovered", measured.end_ns)
     starts = []
     ends = []
     successes = []
     for chunk in write_rows(measured.history):
-        rows = chunk[chunk["start_ns"] >= load_ns]  # Before the load, the system was still starting.
+        rows = chunk[(chunk["start_ns"] >= load_ns) & (chunk["start_ns"] <= recovered_ns)]
         starts.append(rows["start_ns"].copy())
         ends.append(np.minimum(rows["end_ns"], measured.end_ns))
         successes.append(rows["end_ns"][measured.table.outcomes(rows) == OUTCOMES.index("ok")])
@@ -75,7 +77,7 @@ def _idle_spans(
 
     # After a write without success, the load goes on trying even if the history shows none: its clients back off,
     # cannot connect, or wait for reads. Only a scenario makes them rest.
-    may_rest = until_ns > phases(measured.history).get("recovered", measured.end_ns)
+    may_rest = np.zeros(len(from_ns), bool)
     for fault in measured.faults:
         if fault.does.is_scenario:
             may_rest |= (from_ns < fault_end_ns(measured, fault)) & (until_ns > fault.inject_ns)

@@ -129,6 +129,7 @@ def _row(result: Result, root: Path) -> dict[str, Any]:
         "mapping": mapping_lines(result.verdicts),
         "conditions": result.conditions,
         "guarantees": [list(guarantee) for guarantee in guarantees(result.verdicts)],
+        "write_gap": list(result.write_gap or ()),
         "situations": result.situations,
         "times": result.times,
         "is_simulated": result.plan.cluster == SIMULATOR,

@@ -30,7 +30,7 @@ from crosswind.harness.plugin.selection import Selection
 from crosswind.harness.plugin.topics import Topics
 from crosswind.harness.plugin.unnamed_class import note_on_unnamed_class
 from crosswind.reports.secrets import hide
-from crosswind.reports.terminal.passes import legend, what_held, what_occurred
+from crosswind.reports.terminal.passes import legend, what_held, what_occurred, write_gaps
 from crosswind.reports.terminal.text import run_table
 from crosswind.reports.terminal.times import how_long
 from crosswind.reports.words import visible
@@ -269,7 +269,12 @@ class RunSession:
             for line in (run_table(other_rows, width), *legend(other_rows, width)):
                 terminalreporter.write_line(line)
         times = [row.get("times") for row in rows]
-        for line in (*what_held(rows, width), *what_occurred(rows, width), *how_long(times, width)):
+        for line in (
+            *write_gaps(rows, width),
+            *what_held(rows, width),
+            *what_occurred(rows, width),
+            *how_long(times, width),
+        ):
             terminalreporter.write_line(line)
         for reason in dict.fromkeys(self._selection.left_out):
             terminalreporter.write_line(f"Left out {visible(reason)}")

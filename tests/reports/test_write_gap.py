@@ -32,7 +32,9 @@ def gap_of(calls, faults=()):
         pytest.param([("add", 1, 2, "ok"), ("add", 30, 32, "ok")], 2, id="nobody tried"),
         pytest.param([("add", 1, 2, "fail"), ("read", 4, 5, "ok"), ("add", 8, 9, "ok")], 8, id="only reads"),
         pytest.param([("add", 1, 9, "info"), ("add", 3, 4, "ok")], 5, id="another succeeded"),
-        pytest.param([("add", 51, 52, "fail"), ("add", 90, 91, "ok")], 2, id="quiet time"),
+        pytest.param(
+            [("add", 1, 3, "ok"), ("add", 51, 52, "fail"), ("add", 90, 91, "ok")], 2, id="quiet time"
+        ),
         pytest.param([("add", 1, 2, "ok"), ("add", 40, 0, None)], 60, id="never answered"),
     ],
 )

@@ -34,7 +34,10 @@ def store(tmp_path_factory):
     folder = tmp_path_factory.mktemp("stuck") / "raft"
     shutil.copytree(EXAMPLE, folder, ignore=shutil.ignore_patterns("reports"))
     source = folder / "raft.go"
-    bug = 'r.commitIndex++\nif (r.name == "node-2" || r.name == "kv-gcp") && r.commitIndex > 200 {\nr.Lock() // again\n}'
+    bug = """r.commitIndex++
+    if (r.name == "node-2" || r.name == "kv-gcp") && r.commitIndex > 200 {
+        r.Lock() // again
+    }"""
     source.write_text(source.read_text().replace("r.commitIndex++", bug))
     subprocess.run(["go", "build"], cwd=folder, check=True, env=os.environ | {"CGO_ENABLED": "0"})
     compose = folder / "compose.yaml"
