@@ -1,7 +1,8 @@
-"""The charts of latency and throughput over time. Both show the faults as shaded bands."""
+"""The charts of latency, throughput and Raft's replication over time. All show the faults as shaded bands."""
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -24,6 +25,7 @@ from crosswind.reports.page.lanes import (
     mark_lines,
 )
 from crosswind.reports.page.svg import PATH_WIDTH, TimeScale, element, join, plot, polyline, stretched
+from crosswind.reports.raft.distances import distances_of
 from crosswind.reports.spans import fault_end_ns
 
 TOP = 40
@@ -39,11 +41,16 @@ MOST_NAMED = 50
 MOST_BINS = 150
 # With fewer operations the 95th percentile means little.
 LEAST_PER_BIN = 20
+_DISTANCE_HEIGHT = 120
+# About one for every two pixels.
+_DISTANCE_SAMPLES = 500
+# style.css has so many kinds of line.
+_NODE_STYLES = 5
 
 
 @dataclass(frozen=True)
 class _Frame:
-    """The run, the time axis and the marks that both charts share."""
+    """The run, the time axis and the marks that all charts share."""
 
     measured: Measured
     scale: TimeScale
@@ -233,17 +240,7 @@ def _throughput_chart(frame: _Frame, intervals: Sequence[Bin]) -> Chart:
     height = THROUGHPUT_HEIGHT
     rates = [_rates(interval) for interval in intervals]
     max_rate = max(sum(rate.values()) for rate in rates)
-    # Choose the smallest round step (1, 2, 5, 10, 20 …) with which the axis needs at most four steps.
-    round_steps = (factor * 10**power for power in range(8) for factor in (1, 2, 5))
-    step = next(step for step in round_steps if step * 4 >= max_rate)
-    axis_max = step * max(1, math.ceil(max_rate / step))
-
-    lines = []
-    labels = [_title("ops a second")]
-    for value in range(0, axis_max + 1, step):
-        y = TOP + height * (1 - value / axis_max)
-        lines.append(_horizontal_line(y, "grid"))
-        labels.append(_tick(f"{value:,}", y, "tick"))
+    axis_max, lines, labels = _linear_axis("ops a second", max_rate, height)
 
     areas = []
     bottoms = [float(height)] * len(rates)
@@ -254,6 +251,65 @@ def _throughput_chart(frame: _Frame, intervals: Sequence[Bin]) -> Chart:
     tooltips = _tooltip_areas(frame, intervals, height, _describe_throughput)
     content = [*lines, stretched(height, *areas, y=TOP)]
     return frame.draw(height, content, tooltips, labels, "Operations completed a second over time")
+
+
+def _linear_axis(title: str, max_value: float, height: float) -> tuple[int, list[Markup], list[Markup]]:
+    """Return the end of a vertical axis that begins at 0, its grid lines, and its labels."""
+    # Choose the smallest round step (1, 2, 5, 10, 20 …) with which the axis needs at most four steps.
+    round_steps = (factor * 10**power for power in itertools.count() for factor in (1, 2, 5))
+    step = next(step for step in round_steps if step * 4 >= max_value)
+    axis_max = step * max(1, math.ceil(max_value / step))
+
+    lines = []
+    labels = [_title(title)]
+    for value in range(0, axis_max + 1, step):
+        y = TOP + height * (1 - value / axis_max)
+        lines.append(_horizontal_line(y, "grid"))
+        labels.append(_tick(f"{value:,}", y, "tick"))
+    return axis_max, lines, labels
+
+
+@dataclass(frozen=True)
+class DistanceChart:
+    """The nodes' distances from the commit index. `legend` has the class and a text for each node's line."""
+
+    chart: Chart
+    legend: list[tuple[str, str]]
+    source: str
+
+
+def distance_chart(measured: Measured, marks: Sequence[Mark], scale: TimeScale) -> DistanceChart | None:
+    """Draw a line for each node of a Raft; None for another system."""
+    distances = distances_of(measured.history, max(1, (scale.end_ns - scale.start_ns) // _DISTANCE_SAMPLES))
+    if distances is None:
+        return None
+    samples = [
+        (scale.path_x(time_ns), row) for time_ns, row in distances.samples if time_ns >= scale.start_ns
+    ]
+    if not samples:
+        return None
+    height = _DISTANCE_HEIGHT
+    # The few entries that are always in flight must not fill the chart.
+    axis_max, lines, labels = _linear_axis("entries", max(20, *(max(row) for _, row in samples)), height)
+
+    paths = []
+    legend = []
+    for column, node in enumerate(distances.nodes):
+        values = [row[column] for _, row in samples]
+        points = [(x, f"{height * (1 - row[column] / axis_max):.1f}") for x, row in samples]
+        steps = "".join(f"H{x}V{y}" for (_, last_y), (x, y) in itertools.pairwise(points) if y != last_y)
+        first_x, first_y = points[0]
+        last_x, _ = points[-1]
+        class_ = f"behind-{column % _NODE_STYLES}"
+        paths.append(
+            element("path", d=f"M{first_x} {first_y}{steps}H{last_x}", class_=f"percentile {class_}")
+        )
+        legend.append((class_, f"{node}: up to {max(values):,}, finally {values[-1]:,}"))
+
+    content = [*lines, stretched(height, *paths, y=TOP)]
+    label = "Each node's distance from the commit index over time"
+    chart = _Frame(measured, scale, marks).draw(height, content, Markup(""), labels, label)
+    return DistanceChart(chart, legend, distances.source)
 
 
 def _rates(interval: Bin) -> dict[str, float]:

@@ -23,7 +23,7 @@ from crosswind.reports.context import cause_since_ns
 from crosswind.reports.findings import RunFinding, counted, find
 from crosswind.reports.measure import LEAST_NS, Measured, measure, phases
 from crosswind.reports.page import environment, moments
-from crosswind.reports.page.charts import charts
+from crosswind.reports.page.charts import charts, distance_chart
 from crosswind.reports.page.cycle import picture
 from crosswind.reports.page.lanes import Mark, between, cluster_chart
 from crosswind.reports.page.linear import Objects, partial_order
@@ -115,6 +115,7 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         evidence=_evidence,
         cluster=cluster_chart(measured, marks, scale) if measured.timed else None,
         legend=LEGEND,
+        distances=distance_chart(measured, marks, scale) if measured.timed else None,
         moments=moments.embedded(measured),
         faults=list(_faults(measured)),
         crash_points=points.section(run.history),

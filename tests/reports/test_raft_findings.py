@@ -5,10 +5,12 @@ from dataclasses import replace
 import pytest
 
 from crosswind._raft_messages import MESSAGES_FILE, encode_line
+from crosswind.checkers.history import History
 from crosswind.checkers.runs.progress import progress
 from crosswind.harness.judging.judge import judge
 from crosswind.reports.hunt.failures import failures_in
 from crosswind.reports.page.html import render
+from crosswind.reports.raft.distances import distances_of
 from crosswind.reports.spans import leader_changes, role_spans
 from crosswind.reports.stored.record import RunDirectory, load
 from crosswind.reports.terminal.text import failure, findings_of, raft_lines, verdict_lines
@@ -159,3 +161,23 @@ def test_lost_entries_are_shown_with_the_request_that_may_have_removed_them(tmp_
 def test_the_table_and_progress_count_the_same_changes_of_leader(forgotten_vote):
     history = replace(forgotten_vote.history, facts=forgotten_vote.history.facts | {"has_leaders": True})
     assert len(progress(history).evidence["leaders"]) - 1 == leader_changes(history) == 2
+
+
+@pytest.mark.parametrize(("catches_up", "last_distance"), [(True, 0), (False, 2)])
+def test_the_report_draws_how_far_each_follower_is_behind(tmp_path, catches_up, last_distance):
+    text = """
+        a → b  AppendEntries term=1 prev=1@1 [2@1 3@1] commit=1
+        b → a  append accepted, term=1
+        a → c  AppendEntries term=1 prev=1@1 [2@1 3@1] commit=3
+      - c → a  append accepted, term=1
+    """
+    page = render(stored(Story(text, broken=not catches_up), tmp_path))
+    assert "b: up to 0, finally 0" in page
+    assert f"c: up to 2, finally {last_distance}" in page
+
+
+def test_without_messages_the_statuses_show_the_distances():
+    polls = [(1, "a", 5), (1, "b", 5), (2, "a", 9), (3, "a", 9), (3, "b", 0), (4, "b", 9)]
+    statuses = [{"time_ns": time_ns, "node": node, "commit_index": index} for time_ns, node, index in polls]
+    distances = distances_of(History(observations=statuses, facts={"nodes": ["a", "b"]}), 1)
+    assert [row for _, row in distances.samples] == [[0, 0], [0, 4], [0, 4], [0, 0]]
