@@ -164,7 +164,7 @@ def _finding_lines(rule: BrokenRule, directory: str) -> list[str]:
     lines += _field("  needs", needed_sql(finding))
     for statement in failure.sql[:DOUBTS_TOLD]:
         lines += _field("  SQL", statement)
-    lines += _field("  seen", frequency(finding))
+    lines += _field("  seen", frequency(finding, rule.findings))
     lines += _test_lines(rule)
     lines += _runs_of(finding, directory)
 

@@ -362,10 +362,15 @@ def clock(seconds: float) -> str:
     return f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes >= 60 else f"{minutes}:{rest:02}"
 
 
-def frequency(finding: Group) -> str:
-    """Say how often a finding occurred and was reproduced, how far it was shrunk, and which cases may be other bugs."""
-    run_numbers = {case.first.attempt.number for case in finding.cases}
-    parts = [f"found in {count(len(run_numbers), 'run')}, first after {clock(finding.found_s)}"]
+def frequency(finding: Group, alike: Sequence[Group] = ()) -> str:
+    """Say how often a finding occurred and was reproduced, how far it was shrunk, and which cases may be other bugs.
+
+    alike: the findings that break the same rule, and whose runs count too
+    """
+    first_runs = [case.first for group in (finding, *alike) for case in group.cases]
+    run_numbers = {run.attempt.number for run in first_runs}
+    found_s = min(run.at_s for run in first_runs)
+    parts = [f"found in {count(len(run_numbers), 'run')}, first after {clock(found_s)}"]
 
     repeats = [came_back for case in finding.cases for came_back in case.repeats]
     if repeats:

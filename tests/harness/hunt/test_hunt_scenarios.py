@@ -131,6 +131,7 @@ def test_findings_are_grouped_by_rule_with_those_of_raft_first():
 
     screen = text(summary)
     assert "3 findings" in screen
+    assert "found in 3 runs" in screen
     assert screen.count("One vote in a term") == 1
     names = {f"{kind}/{fault}" for fault, (kind, _, _) in violations.items()}
     assert names <= set(screen.replace(",", " ").split())
