@@ -231,4 +231,6 @@ def _describe_fault(measured: Measured, fault: FaultWindow) -> str:
             details += f", begun {when} {first_nemesis}"
     if fault.does.at_points and "point" in fault.evidence:
         return points.describe(fault) + words.visible(details)
+    if fault.does.is_scenario and fault.nemesis.endswith(fault.target):
+        return words.visible(fault.nemesis + details)
     return words.visible(f"{fault.nemesis} {fault.target}".strip() + details)

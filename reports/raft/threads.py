@@ -56,7 +56,9 @@ def threads_of(run: Run, finding: RunFinding) -> list[NodeThreads]:
 
 def _suspects(history: History, anomaly: Anomaly) -> Iterator[str]:
     for event in anomaly.events:
-        if event.get("event") == "suspect" and not _restarted_since(history, event["node"], event["time_ns"]):
+        if event.get("event") != "suspect":
+            continue
+        if not _restarted_since(history, event["node"], max(event["time_ns"], anomaly.time_ns or 0)):
             yield event["node"]
     if anomaly.kind == "node-stuck":
         for facts in (history.facts, *history.facts.get("workloads", {}).values()):
