@@ -28,6 +28,7 @@ from queue import Empty, SimpleQueue
 from random import Random
 from typing import Any
 
+from crosswind.system.etcd_hash import hash_of_keys
 from crosswind.system.interface import Address, Compacted, Fail, Network, Node, System
 from crosswind.system.raft import OptionalRaft, Raft
 from crosswind.system.updates import ACCOUNTS, Updates, Values
@@ -112,6 +113,11 @@ class Etcd(System):
     def leads(self, node: Node) -> bool:
         status = ask(node.address["client"], "maintenance/status", {})
         return bool(status.get("leader") == status["header"]["member_id"])
+
+    def state(self, node: Node) -> tuple[tuple[int, int], int]:
+        """Return etcd's own hash. A compaction changes it without a new revision, so both make up the index."""
+        keys = hash_of_keys(node.address["client"], TIMEOUT_S)
+        return (keys.revision, keys.compact_revision), keys.hash
 
     def members(self, node: Node) -> list[str]:
         members = ask(node.address["client"], "cluster/member/list", {})["members"]

@@ -14,6 +14,7 @@ from crosswind.checkers.history import Op
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.coverage import CONNECT_FASTER
 from crosswind.checkers.runs.durability import Commits
+from crosswind.checkers.runs.writes import WRITE_OPERATIONS
 from crosswind.checkers.shared import prefix_of
 from crosswind.clusters.user.clients.client import SlowConnect, UserClient
 from crosswind.clusters.user.clients.threads import Work, run_in_threads, sleep_until_done
@@ -512,6 +513,7 @@ class Load:
         completion = record(process, "ok", recorded_f, result, client.node, None, client.index, flush=flush)
         if f == workload.write:
             self.last_write = recorded_value
+        if f == workload.write or f in WRITE_OPERATIONS:
             self.write_count += 1
         if self.commits:
             self.commits.note(invocation.index, result, process, completion.index)

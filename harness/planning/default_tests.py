@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import cycle
 from typing import Any
 
 from crosswind.harness.defaults import NODES, RATE
@@ -11,6 +12,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.plan import Plan, Planner, subject
 from crosswind.harness.planning.shapes import applicable
 from crosswind.nemesis import NEMESES
+from crosswind.nemesis.process.idle_restart import IdleRestart
 from crosswind.nemesis.raft.fault import ALL_SCENARIOS, EACH_SCENARIO, Scenarios
 from crosswind.nemesis.raft.liveness.fault import EACH_LIVENESS_TEST
 from crosswind.nemesis.raft.scenario import Topic
@@ -30,6 +32,13 @@ _BASICS: dict[str, tuple[Topic, str]] = {
     "kill": ("persistence", "Kill nodes at random, first the leader."),
     "latency": ("replication", "Delay messages at random."),
 }
+_CATCH_UPS = {
+    "catch-up-power": "Cut a follower's power at each disk call with which it catches up.",
+    "catch-up-kill": "Kill a follower at each disk call with which it catches up.",
+    "catch-up-reset": "Break the transfer to a follower that is far behind.",
+}
+# Those with the fewest reads come first, since they leave a follower behind at the least cost.
+_DATA_WORKLOADS = ("set", "append", "register", "counter")
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +115,7 @@ def default_tests(system: str, seed: int, *, workloads: Sequence[str] = (), **op
 
 def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> Iterator[_Draft]:
     """Yield the tests of a class. nodes: the number that the user has asked for, if any"""
+    data_workloads = workloads or [name for name in _DATA_WORKLOADS if name in planner.workloads]
     usual_runs = planner.usual_runs(workloads, (), nodes or NODES)
     workloads = list(dict.fromkeys(workload for workload, _ in usual_runs))
     workload = next((name for name in workloads if name not in planner.not_promised), workloads[0])
@@ -119,6 +129,9 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
         topic, sentence = _BASICS[fault]
         name = f"{usual_workload}-{fault}" if len(workloads) > 1 else fault
         yield _Draft(name, sentence, topic, usual_workload, (fault,), settings, is_basic=True)
+    if planner.declares_raft or planner.declares_state:
+        promised_workloads = [name for name in data_workloads if name not in planner.not_promised]
+        yield from _drafts_of_replicas(promised_workloads or [workload], has_state=planner.declares_state)
     if not planner.declares_raft:
         return
 
@@ -131,6 +144,19 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
     for nemesis in (*EACH_LIVENESS_TEST, *EACH_SCENARIO):
         (scenario,) = nemesis.scenarios
         yield _Draft(scenario.name, scenario.summary, scenario.topic, workload, (nemesis.name,))
+
+
+def _drafts_of_replicas(workloads: Sequence[str], *, has_state: bool) -> Iterator[_Draft]:
+    """Yield the tests of the code around Raft. They use several workloads, since each fills another part of a state."""
+    for (fault, sentence), workload in zip(_CATCH_UPS.items(), cycle(workloads)):
+        yield _Draft(fault, sentence, "snapshots", workload, (fault,))
+
+    # Without `state`, one test is enough to say what the class lacks.
+    compared_workloads = workloads if has_state else workloads[:1]
+    for workload in compared_workloads:
+        name = f"{workload}-{IdleRestart.name}" if len(compared_workloads) > 1 else IdleRestart.name
+        sentence = "Restart each node after many writes, and compare the replicas' states."
+        yield _Draft(name, sentence, "persistence", workload, (IdleRestart.name,))
 
 
 def _settings_of_random_faults(planner: Planner) -> dict[str, Any]:
@@ -151,6 +177,8 @@ def _check_promised(draft: _Draft, not_promised: Sequence[str]) -> None:
         nemesis = NEMESES[fault]
         if "kill" in nemesis.needs:
             parts.append("kill")
+        if "power" in nemesis.needs:
+            parts.append("power-off")
         if isinstance(nemesis, Scenarios):
             parts.append(ALL_SCENARIOS.name)
             parts += [scenario.crash for scenario in nemesis.scenarios if scenario.crash]

@@ -649,6 +649,11 @@ class Planner(Protocol):
     def pace(self) -> float: ...
 
     @property
+    def workloads(self) -> Sequence[str]:
+        """Return the built-in workloads for which a user's client has all the methods."""
+        return ()
+
+    @property
     def background_actions(self) -> list[str]:
         """Return the maintenance actions that can run in the background of faults."""
         return []

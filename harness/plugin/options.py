@@ -386,6 +386,8 @@ def _add_default_tests(chosen: Selection, system: str, fields: dict[str, Any]) -
         chosen.of_raft.tests += defaults.tests
         chosen.of_raft.left_out += defaults.left_out
     else:
+        # The tests of a class's `state` may turn out to be skipped, as a scenario may.
+        chosen.of_raft.tests += [test for test in defaults.tests if test.plan.ends_with_proof]
         chosen.left_out += [f"{test.name}: {test.reason}" for test in defaults.left_out]
 
 

@@ -26,6 +26,10 @@ from crosswind.nemesis.targets import drawn, find_leader
 
 # A follower that got no snapshot is left behind this many times further.
 GROWTH = 3
+# Routine calls come however little a follower has missed.
+FEW_WRITES = 20
+# A step costs as much as several ordinary crashes.
+HUNT_WEIGHT = 1.5
 # A moment that did not come gets this many attempts, each further behind.
 ATTEMPTS = 2
 # A reset can only break a transfer that is still under way, so it is tried at the calls that take in data.
@@ -65,7 +69,7 @@ class CatchUp(ReplicaFault):
         self.about = About(f"{action} while it catches up", "the disk held the call")
         self.needs = frozenset({"kill", "elections", "points", "disk", "catch-up", harm})
         harms: set[Harm] = {"processes", "unsynced", "connections" if harm == RESET else "disks"}
-        self.does = Does(harms, restarts=True, at_points=True, counts_as=counts_as)
+        self.does = Does(harms, restarts=True, at_points=True, counts_as=counts_as, hunt_weight=HUNT_WEIGHT)
 
     def draw_options(self, rng: Random) -> dict[str, Any]:
         return {"pick": draw_pick(rng), "point": "", "nth": 1, "writes": 0}
@@ -126,7 +130,10 @@ class CatchUp(ReplicaFault):
             )
             return
 
-        writes = int(step.options["writes"]) or survey.wanted_writes * (1 + turns[moment] % ATTEMPTS)
+        writes = survey.wanted_writes * (1 + turns[moment] % ATTEMPTS)
+        if survey.lacks_snapshot and not survey.rare_points():
+            writes = FEW_WRITES
+        writes = int(step.options["writes"]) or writes
         interruption.facts["chosen"] = {"point": moment.point, "nth": moment.nth, "writes": writes}
         interruption.facts["moment"] = str(moment)
         turns[moment] += 1

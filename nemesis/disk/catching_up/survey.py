@@ -53,7 +53,9 @@ class Survey:
 
         A node may save a leader's snapshot with the same calls as its own, so a rare call counts like a unique one.
         """
-        routine_count = max(1.0, ROUTINE_SHARE * min(self.missed_writes, self.under_load.total()))
+        # A node may save many writes with one call, so its most frequent calls are routine in any case.
+        max_count = max(self.under_load.values(), default=0)
+        routine_count = max(1.0, min(ROUTINE_SHARE * self.missed_writes, max_count / 2))
         return [point for point in self.catching_up - self.at_start if self.under_load[point] < routine_count]
 
     @property
