@@ -20,6 +20,7 @@ import msgspec
 
 from crosswind._bugs import InternalError
 from crosswind.checkers import OF_RAFT
+from crosswind.checkers.raft import availability
 from crosswind.checkers.raft.messages.verdicts import mapping_of
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.coverage import unexpected_errors
@@ -245,7 +246,11 @@ def _record_ending(
     attempt = job.attempt
     metadata = run.history.facts
     outcome.broke = _has_broken(run, outcome, error)
-    outcome.blocks_pass = _has_unreadable_data(run) or (outcome.broke and isinstance(error, AssertionError))
+    outcome.blocks_pass = (
+        _has_unreadable_data(run)
+        or _may_be_stuck(run)
+        or (outcome.broke and isinstance(error, AssertionError))
+    )
     if outcome.reached != "load" or (outcome.broke and attempt.mix.nemeses == CALM):
         # The system cannot run this configuration even without faults, so the hunt drops it.
         outcome.ending = "dropped"
@@ -342,6 +347,15 @@ def _has_unreadable_data(run: Run) -> bool:
         if reads and reads["answered"] + len(reads.get("unfinished", ())) < reads["wanted"]:
             return True
     return False
+
+
+def _may_be_stuck(run: Run) -> bool:
+    """Return whether a Raft made no progress in its full time, although no checker could blame it for that."""
+    has_undecided_stall = any(
+        verdict.checker == availability.NAME and verdict.evidence.get("host_too_slow")
+        for verdict in run.verdicts or ()
+    )
+    return has_undecided_stall or "stalled" in run.history.facts
 
 
 def _has_broken(run: Run, outcome: Outcome, error: BaseException | None) -> bool:

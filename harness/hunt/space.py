@@ -239,11 +239,15 @@ class Space:
             for test in defaults.tests
             if test.plan.nemeses != CALM and (test.plan.nemeses[0], test.plan.nodes) in self.alone
         ]
+        tested_faults = {test.nemeses[0] for test in tests}
+        other_tests = []
         for fault, nodes in self.alone:
-            if self.runs_alone(fault) and all(test.nemeses != (fault,) for test in tests):
+            if self.runs_alone(fault) and fault not in tested_faults:
+                tested_faults.add(fault)
                 mix = Mix(workloads[0], (fault,), nodes, options.seed, not_given=("time_limit_s", "rate"))
-                tests.append(_mix_of_test(name_of(fault), plan_of(options, mix)))
-        return tests
+                other_tests.append(_mix_of_test(name_of(fault), plan_of(options, mix)))
+        # A user's scenarios go first, since a short hunt ends within the default tests.
+        return other_tests + tests
 
     @cached_property
     def pairs(self) -> dict[int, list[Pair]]:

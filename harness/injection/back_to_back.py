@@ -393,7 +393,6 @@ class BackToBack(Injector):
 
         For example, a Raft repairs a follower's log for 24 s before it commits again. A heal after 3 s would hide that.
         """
-        stall_ends_s = now_s() + self._stall_limit_s + SLACK_S
         self.awaits_write = math.isinf(max_hold_s) and self._promises_writes()
         try:
             await self._wait_for_first_failover()
@@ -402,7 +401,7 @@ class BackToBack(Injector):
                     await self._wait_for_leader(self._unavailable_nodes)
                     await self._wait_until_served(math.inf)
             if self.awaits_write:
-                await self._wait_for_write(stall_ends_s - now_s())
+                await self._wait_for_write()
         finally:
             self.awaits_write = False
 
@@ -413,13 +412,23 @@ class BackToBack(Injector):
         effects = in_force(self._cluster)
         return leaves_quorum(self._cluster.nodes, effects.silenced, effects.cut)
 
-    async def _wait_for_write(self, within_s: float) -> None:
+    async def _wait_for_write(self) -> None:
+        """Wait until a write succeeds, or the system has had `catch_up_s` and the time for which the host lagged."""
+        limit = in_force(self._cluster).limit
+        assert limit, "a run sets its limit before its faults"
+        is_over = limit.start()
+
         def write_count() -> int:
             # A user's workload does not say which of its operations write.
             return self._recorder.writes or self._recorder.counts["ok"]
 
         earlier_count = write_count()
-        await until(lambda: write_count() > earlier_count, within_s, POLL_S, what="a write under the fault")
+        await until(
+            lambda: write_count() > earlier_count or is_over(),
+            math.inf,
+            POLL_S,
+            what="a write under the fault",
+        )
 
     async def _wait_for_first_failover(self) -> None:
         """Wait up to the end of the load for a new leader, once, if the run's time budget asks for that."""

@@ -57,7 +57,7 @@ def deep_mix(tally: Tally, rng: Random, candidates: Sequence[Candidate], max_s: 
     if fault == NO_FAULT:
         return fault_free_mix(tally, rng, nodes)
     if tally.space.runs_alone(fault):
-        return scenario_mix(tally, rng, fault)
+        return scenario_mix(tally, rng, fault, nodes)
 
     at_points = family_of(fault) == CRASH_POINT
     min_length_s = tally.space.alone[fault, nodes].length_s

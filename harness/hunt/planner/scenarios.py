@@ -51,10 +51,12 @@ def due_tests(tally: Tally, candidates: Sequence[Candidate], max_s: float) -> li
     return first_tests + last_tests
 
 
-def scenario_mix(tally: Tally, rng: Random, fault: str) -> Mix:
-    """Return a drawn run of one scenario. It differs from the scenario's test in its workload and its seed."""
+def scenario_mix(tally: Tally, rng: Random, fault: str, nodes: int) -> Mix:
+    """Return a drawn run of one scenario. Unlike the scenario's test, it has a workload and a seed of its own."""
     test = next(test for test in tally.space.tests if test.nemeses == (fault,))
-    return _with_chosen_workload(tally, rng, replace(test, test="", seed=rng.randrange(1, 1_000_000)))
+    return _with_chosen_workload(
+        tally, rng, replace(test, test="", nodes=nodes, seed=rng.randrange(1, 1_000_000))
+    )
 
 
 def _with_chosen_workload(tally: Tally, rng: Random, mix: Mix) -> Mix:

@@ -103,6 +103,17 @@ def test_a_raft_that_has_not_recovered_when_it_is_cut_short_keeps_the_hunt_from_
     assert runner._outcome(job, run, "", KeyboardInterrupt()).blocks_pass is blocks_pass
 
 
+@pytest.mark.parametrize(("checker", "blocks_pass"), [("availability", True), ("progress", False)])
+def test_a_stall_on_a_slow_host_keeps_the_hunt_from_passing(checker, blocks_pass):
+    job = SimpleNamespace(
+        options=Options(store.__file__, 1), attempt=Attempt(1, Mix("register", ("kill",), 3))
+    )
+    history = build.history(build.call(1, "write", ["k", 1], ["k", 1]), build.fault(3, "kill", "one"))
+    history.facts["phases"]["load"] = 0
+    run = Run(Path(), {}, history, [Verdict(checker, Validity.UNKNOWN, "", evidence={"host_too_slow": True})])
+    assert runner._outcome(job, run, "", None).blocks_pass is blocks_pass
+
+
 def test_findings_are_grouped_by_rule_with_those_of_raft_first():
     violations = {
         "partition": ("not-linearizable", "linearizability", "A read is fresh"),
@@ -138,16 +149,16 @@ def test_findings_are_grouped_by_rule_with_those_of_raft_first():
     assert {finding.name for finding in for_ci(summary).findings} == names
 
 
-def test_a_users_scenarios_follow_the_built_in_ones(user_scenarios, tmp_path):
-    runs = mixes(hunted(correct, system=f"{tmp_path}/plays.py:Store", time_s=600))
-    assert tuple(mix.nemeses[0] for mix in runs if mix.test)[-2:] == user_scenarios
+def test_a_users_scenarios_precede_the_built_in_ones(user_scenarios, tmp_path):
+    runs = mixes(hunted(correct, system=f"{tmp_path}/plays.py:Store", time_s=90))
+    assert tuple(mix.nemeses[0] for mix in runs if mix.test)[:2] == user_scenarios
 
 
 def test_without_kill_leaves_out_only_the_users_scenario_that_kills(tmp_path):
     file = tmp_path / "crashing.py"
     file.write_text(USER_FILE.replace("raft_scenario()", 'raft_scenario(crash="kill")', 1))
     summary = hunted(
-        lambda attempt, schedule: None, system=f"{file}:Store", time_s=600, nodes=(3,), without=("kill",)
+        lambda attempt, schedule: None, system=f"{file}:Store", time_s=90, nodes=(3,), without=("kill",)
     )
     played = {fault for mix in mixes(summary) for fault in mix.nemeses}
     assert f"{file}:first" not in played

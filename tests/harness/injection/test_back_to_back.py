@@ -13,6 +13,7 @@ from crosswind.checkers.runs.coverage import coverage
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.harness.clients.recorder import Recorder
+from crosswind.harness.clients.time_limit import TimeLimit
 from crosswind.harness.clock import now_s
 from crosswind.harness.errors import PlanError
 from crosswind.harness.injection.back_to_back import BackToBack
@@ -21,6 +22,7 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.harness.run import run_plan
 from crosswind.nemesis.bursts import pairs
+from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.schedule import draw, from_json, to_json
 from crosswind.nemesis.turns import DRAFT_S, Turns
 from crosswind.reports.stored.record import load
@@ -90,12 +92,13 @@ class Model:
         return {"->".join(links[0]): {"lost_replies": self.lost_replies.pop(0) if self.lost_replies else 1}}
 
 
-def play(kinds=KINDS, seed=1, schedule=None, cluster=None, system=stores.Led, **options):
+def play(kinds=KINDS, seed=1, schedule=None, cluster=None, system=stores.Led, lag_file=None, **options):
     """Return the injector, the history and the seconds that the faults took."""
     clock = VirtualClock()
     cluster = cluster or Model()
     plan = Plan("register", kinds, seed, system=word_of(system), back_to_back=True, **options)
     recorder = Recorder(clock.now_ns)
+    in_force(cluster).limit = TimeLimit(15, False, False, clock.now_ns, lag_file)
     took_s = []
 
     def draft(word, seed, fail_over):
@@ -306,7 +309,7 @@ class WithRaft(stores.Led):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "election_s", "min_s", "max_s"),
-    [(WithRaft, 1, 1, 3), (WithRaft, 9, 9, 10), (WithRaft, 99, 15, 17), (stores.Led, 99, 1, 6)],
+    [(WithRaft, 1, 1, 3), (WithRaft, 9, 9, 10), (WithRaft, 99, 15, 21), (stores.Led, 99, 1, 6)],
 )
 def test_the_fault_of_a_raft_stays_until_it_goes_on_or_has_had_its_time(system, election_s, min_s, max_s):
     _, history, _ = play(("kill",), cluster=Model(election_s), system=system, time_limit_s=3)
@@ -327,3 +330,12 @@ def test_the_fault_of_a_raft_stays_until_it_goes_on_or_has_had_its_time(system, 
 )
 def test_a_quorum_is_left_only_by_outages_and_whole_partitions(silenced, cut, is_left):
     assert leaves_quorum("abc", silenced, list(map(tuple, cut.split()))) is is_left
+
+
+@pytest.mark.slow
+def test_the_fault_of_a_stuck_raft_also_outlasts_the_lag_of_the_host(tmp_path):
+    lag_file = tmp_path / "lag.jsonl"
+    lag_file.write_text(f"[{VirtualClock().now_ns() + 15 * 10**9}, {8 * 10**9}]")
+    _, history, _ = play(("kill",), cluster=Model(99), system=WithRaft, lag_file=lag_file, time_limit_s=3)
+    (fault,) = history.faults()
+    assert (fault.heal_ns - fault.injected_ns) / 1e9 > 15 + 8
