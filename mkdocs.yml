@@ -75,6 +75,7 @@ nav:
       - docs/database/hunt.md
       - docs/database/raft.md
       - docs/database/raft-scenarios.md
+      - docs/database/clouds.md
       - docs/database/raft-libraries.md
       - docs/database/extending.md
       - docs/database/sql.md
