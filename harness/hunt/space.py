@@ -30,6 +30,7 @@ from crosswind.nemesis.network.partition import Partition
 from crosswind.nemesis.network.splits import MIN_NODES
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.pairs import AFTER, DURING, Pair, kinds_in, ways
+from crosswind.nemesis.process.cloud import Cloud
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.pause import Pause
 from crosswind.nemesis.process.stop import Stop
@@ -328,6 +329,8 @@ class Space:
             return "it only mixes other faults"
         if does_of(word).is_scenario and not self.system.declares_raft:
             return "only for a class with `raft`"
+        if word == Cloud.name:
+            return "" if self.system.description.has_clouds else "only for a class with `clouds`"
         # The orchestrator is Crosswind's built-in system. Only it has targets other than nodes, and only it offers the
         # capabilities that some workloads list in `needs`.
         hits_other_than_nodes = word in NEMESES and NEMESES[word].on != "nodes"
