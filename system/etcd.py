@@ -73,7 +73,7 @@ class Etcd(System):
     network: Network = "auto"
     ports = {"client": 2379, "peer": 2380}
     failover_s = 2.0  # the default election timeout is 1 s, and votes may split
-    raft: Raft | None = OptionalRaft(port="peer")
+    raft: Raft = OptionalRaft(port="peer")
     requires = {"etcd": "apt-get install etcd-server"}
     snapshot_entries = 50  # etcd's default is 10,000 or more
     not_promised: tuple[str, ...] = ("lock",)

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple, TypedDict
 
-from crosswind._raft_messages import AppendEntries, AppendEntriesReply
+from crosswind._raft_messages import AppendEntries, AppendEntriesReply, HeartbeatReply
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.raft.messages.recording import Recording, term_of
 from crosswind.checkers.raft.messages.reigns import last_index
@@ -77,7 +77,8 @@ def _failovers(recording: Recording) -> Iterator[tuple[int, int]]:
     answers_ns: dict[tuple[str, int], dict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
     for reply, request in recording.messages:
         term = term_of(reply, request)
-        if isinstance(reply.body, AppendEntriesReply) and reply.body.term <= term and reply.sender in voters:
+        answers_leader = isinstance(reply.body, AppendEntriesReply | HeartbeatReply)
+        if answers_leader and reply.body.term <= term and reply.sender in voters:
             answers_ns[reply.receiver, term][reply.sender].append(reply.seen_ns)
 
     needed = max(1, len(voters) // 2)

@@ -172,7 +172,7 @@ class FieldMapping:
             lines.append(f"{title}: {', '.join(pairs) or 'no fields'}")
         if self._other_groups:
             others = ", ".join(sorted(self._other_groups))
-            lines.append(f"not judged: other groups than {self._raft.group}, such as {others:.300}")
+            lines.append(f"not judged: other groups than {self._raft.group!r}, such as {others:.300}")
         kinds = {kind for kind, _ in self._used}
         if "Heartbeat" in kinds and "HeartbeatReply" not in kinds:
             lines.append(

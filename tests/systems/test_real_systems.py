@@ -40,6 +40,7 @@ class Patient(Redis):
     [
         ("etcd", "append", "partition,power-off", Validity.YES),
         pytest.param("etcd", "register", "membership,kill", Validity.YES, marks=pytest.mark.long),
+        ("etcd", "register", "raft-deposed-append", Validity.YES),
         ("etcd:Serializable", "register", "partition", Validity.NO),
         ("pysyncobj", "append", "kill", Validity.NO),
         ("nats", "register", "none", Validity.NO),

@@ -8,7 +8,13 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 from typing import Literal, NamedTuple
 
-from crosswind._raft_messages import AppendEntries, AppendEntriesReply, InstallSnapshotReply, RequestVote
+from crosswind._raft_messages import (
+    AppendEntries,
+    AppendEntriesReply,
+    HeartbeatReply,
+    InstallSnapshotReply,
+    RequestVote,
+)
 from crosswind._raft_replication import Replication
 from crosswind.checkers.history import History
 from crosswind.checkers.raft import events
@@ -65,7 +71,11 @@ def _signs_in_messages(recording: Recording) -> Iterator[Sign]:
                 act = "stands"
             case AppendEntries():
                 act = "leads"
-            case AppendEntriesReply(success=True) | InstallSnapshotReply(success=True | None):
+            case (
+                AppendEntriesReply(success=True)
+                | HeartbeatReply()
+                | InstallSnapshotReply(success=True | None)
+            ):
                 act = "follows"
             case AppendEntriesReply(term=own_term) if own_term > replication.term:
                 # The node has stood behind a cut, where its requests were not seen.

@@ -8,6 +8,7 @@ from crosswind._raft_messages import (
     AppendEntries,
     AppendEntriesReply,
     Body,
+    HeartbeatReply,
     InstallSnapshot,
     Message,
     RequestVote,
@@ -66,7 +67,8 @@ def _describe(body: Body) -> str:
             return (
                 f"InstallSnapshot term={body.term} last={body.last_included_index}@{body.last_included_term}"
             )
-    return f"snapshot answered, term={body.term}"
+    request = "heartbeat" if isinstance(body, HeartbeatReply) else "snapshot"
+    return f"{request} answered, term={body.term}"
 
 
 def _entries(request: AppendEntries) -> str:

@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from crosswind._raft_messages import AppendEntries, AppendEntriesReply, InstallSnapshot, Message, RequestVote
+from crosswind._raft_messages import (
+    AppendEntries,
+    AppendEntriesReply,
+    HeartbeatReply,
+    InstallSnapshot,
+    Message,
+    RequestVote,
+)
 
 # A sign that only repeats the one before it is kept this often. It still shows that a node is up again.
 _REPEAT_NS = 100_000_000
@@ -30,7 +37,7 @@ def signs_by_node(messages: Iterable[tuple[Message, Message | None]]) -> dict[st
             role = "leader"
         elif isinstance(body, RequestVote):
             role = "candidate"
-        elif isinstance(body, AppendEntriesReply) and body.success:
+        elif isinstance(body, (AppendEntriesReply, HeartbeatReply)) and body.success:
             role = "follower"
             term = (request or message).body.term
         earlier = signs.setdefault(message.sender, [])

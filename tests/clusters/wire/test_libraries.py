@@ -84,6 +84,12 @@ def test_a_translation_may_only_unwrap_the_message():
     assert (wire.bodies, wire.gaps) == ([RequestVote(2, 0, 0)], [])
 
 
+def test_a_function_may_only_frame_the_messages():
+    raft = Raft(decode=lambda stream: {"message": stream.read(int.from_bytes(stream.read(8)))})
+    wire = Wire(raft).carry([(False, sized(message(VOTE, 2))), (True, sized(message(VOTE_REPLY, 2)))])
+    assert (wire.bodies, wire.gaps) == ([RequestVote(2, 0, 0), RequestVoteReply(2, True)], [])
+
+
 def test_a_translation_that_reads_the_message_itself_wins():
     raft = Raft(translate=lambda call, fields: traffic.VOTE if call == "/vote" else None)
     assert Wire(raft).carry(posted(ACK, path=b"/vote")).bodies == [RequestVote(2, 5, 1)]

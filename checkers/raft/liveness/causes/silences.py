@@ -5,6 +5,7 @@ from __future__ import annotations
 from crosswind._raft_messages import (
     AppendEntries,
     AppendEntriesReply,
+    HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
     Reply,
@@ -21,10 +22,11 @@ def answers_nothing(stall: Stall, node: str) -> Cause | None:
         return None
     last_sent = stall.last(sender=node)
     silent_ns = last_sent.seen_ns if last_sent else 0
+    answers_heartbeats = stall.last(HeartbeatReply) is not None
     requests = [
         request
         for request in stall.sent(Request, to=node, since_ns=max(silent_ns, stall.start_ns))
-        if request.sender in stall.present and not is_bare_heartbeat(request)
+        if request.sender in stall.present and (answers_heartbeats or not is_bare_heartbeat(request))
     ]
     if not requests:
         return None
