@@ -35,9 +35,12 @@ class Comparison:
         self.facts: ReplicaFacts = {"agreed": {}, "across_restarts": 0}
         self._recent: defaultdict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=KEPT_STATES))
         self._last_agreed: dict[str, Sample] = {}
+        self._first_index: tuple[int, ...] | None = None
 
     def add(self, samples: Sequence[Sample]) -> set[str]:
         """Compare samples with each other and with earlier ones. Return the nodes whose sample had a counterpart."""
+        if self._first_index is None:
+            self._first_index = min((sample.state.applied for sample in samples), default=None)
         for sample in samples:
             self._keep(sample)
         # An index that writes do not raise counts something else, such as terms.
@@ -65,7 +68,8 @@ class Comparison:
             for other in recent
             if other.state.applied == sample.state.applied and other.version == sample.version
         ]
-        if len(at_index) == 1:
+        # States from before the first write would agree in any system.
+        if len(at_index) == 1 or sample.state.applied == self._first_index:
             return False
         if any(other.state != sample.state for other in at_index):
             self._record_difference(at_index)

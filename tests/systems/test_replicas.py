@@ -1,0 +1,121 @@
+"""Each test of replicas shows a mistake around a Raft library, and passes the same store without it."""
+
+import shutil
+
+import pytest
+
+from benchmarks.etcd_raft_store.build import build
+from benchmarks.scenarios.bugs import Edit
+from benchmarks.scenarios.bugs import build as build_tutorial
+from crosswind.checkers.verdict import Validity
+from crosswind.harness.errors import PlanError
+from crosswind.harness.planning.plan import Plan
+from crosswind.harness.run import run_plan
+from tests.required import lacking
+
+pytestmark = pytest.mark.slow
+
+WITHOUT_RAFT = Edit("store.py", "raft = crosswind.Raft()", "")
+_SAVE = "\tn.disk.saveSnapshot(snapshot)\n"
+_REPLACE = "\tn.disk.replaceLog(snapshot.Metadata.Index, n.hardState, entries)\n"
+LOG_BEFORE_SNAPSHOT = Edit("node.go", _SAVE + _REPLACE, _REPLACE + _SAVE)
+_WRITE = "\tmust(os.WriteFile(snapshotName(snapshot.Metadata.Index), encodeLine(snapshot), 0o600))\n"
+UNSYNCED_SNAPSHOT = [
+    Edit("node.go", _SAVE + _REPLACE, _WRITE + _REPLACE),
+    Edit("node.go", '"math"', '"math"\n\t"os"'),
+]
+UNREPORTED_FAILURE = Edit("transport.go", "t.raft.ReportSnapshot(message.To, raft.SnapshotFailure)", "")
+MERGING_RESTORE = Edit("machine.go", "\t*m = *newMachine()\n", "")
+_DECODE = "\tmust(json.Unmarshal(data, m))\n"
+FORGOTTEN_REVISION = Edit("machine.go", _DECODE, _DECODE + "\tm.Revision = 0\n")
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Return a function that runs a system, or the store with a list of edits. It returns {checker: verdict}."""
+    if not shutil.which("go"):
+        lacking("go", "Go", "go is not on the PATH")
+
+    def run(system, fault, workload="set", **options):
+        if isinstance(system, list):
+            system = build(tmp_path / "store", system)
+        try:
+            plan = Plan(workload, (fault,), 1, system=str(system), network="proxies", **options)
+        except PlanError as error:
+            lacking("etcd" if system == "etcd" else "disk", "etcd, or a disk that can lose power", error)
+        return {verdict.checker: verdict for verdict in run_plan(plan, tmp_path / "runs").verdicts}
+
+    return run
+
+
+def not_passed(verdicts):
+    return [verdict.summary for verdict in verdicts.values() if verdict.valid is not Validity.YES]
+
+
+def test_a_restart_that_forgets_a_field_is_found_though_clients_see_nothing(run):
+    (finding,) = not_passed(run([FORGOTTEN_REVISION, WITHOUT_RAFT], "idle-restart"))
+    assert "differ first at the key revision" in finding
+    assert "last agreed, it restarted" in finding
+
+
+def test_states_are_compared_after_any_fault(run):
+    verdicts = run([FORGOTTEN_REVISION, WITHOUT_RAFT], "kill", time_limit_s=8)
+    assert verdicts["replicas"].valid is Validity.NO
+
+
+def test_the_correct_store_agrees_across_restarts(run):
+    verdicts = run([WITHOUT_RAFT], "idle-restart")
+    assert not_passed(verdicts) == []
+    assert "across a restart" in verdicts["replicas"].summary
+
+
+def test_a_snapshot_that_is_merged_into_the_old_data_is_named(run):
+    assert "was sent a snapshot" in run([MERGING_RESTORE], "catch-up-kill")["replicas"].summary
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("edits", "fault", "checker"),
+    [
+        pytest.param([LOG_BEFORE_SNAPSHOT, WITHOUT_RAFT], "catch-up-kill", "exits", id="log-first"),
+        pytest.param(UNSYNCED_SNAPSHOT, "catch-up-power", "exits", id="unsynced"),
+        pytest.param([UNREPORTED_FAILURE], "catch-up-reset", "catch-up", id="unreported"),
+    ],
+)
+def test_a_mistake_in_catching_up_is_found(run, edits, fault, checker):
+    assert run(edits, fault)[checker].valid is Validity.NO
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["catch-up-kill", "catch-up-power", "catch-up-reset"])
+def test_the_correct_store_catches_up(run, fault):
+    verdicts = run([], fault)
+    assert not_passed(verdicts) == []
+    assert "from a snapshot" in verdicts["catch-up"].summary
+
+
+def test_a_store_without_snapshots_passes_and_is_told_how_to_get_one(run, tmp_path):
+    verdicts = run(build_tutorial(tmp_path / "minikv", []), "catch-up-power", "append")
+    assert not_passed(verdicts) == []
+    warnings = " ".join(verdicts["catch-up"].warnings)
+    assert "no snapshot was sent" in warnings
+    # Its followers refuse reads, so the one that has caught up must have become the leader.
+    assert "answered no read" not in warnings
+
+
+def test_a_state_with_another_purpose_changes_no_verdict(run):
+    role = Edit("store.py", 'return reply["applied"], reply["data"]', 'return "follower"')
+    verdicts = run([role, WITHOUT_RAFT], "none", time_limit_s=1)
+    assert not_passed(verdicts) == []
+    assert "replicas were not compared" in " ".join(verdicts["coverage"].warnings)
+
+
+def test_indices_that_are_never_equal_are_vacuous(run):
+    apart = Edit("store.py", 'reply["applied"],', 'reply["applied"] * 10 + int(node.name[-1]),')
+    assert run([apart, WITHOUT_RAFT], "none", time_limit_s=1)["replicas"].valid is Validity.VACUOUS
+
+
+def test_a_single_etcd_has_the_same_hash_after_a_restart(run):
+    verdicts = run("etcd", "idle-restart", "register", nodes=1)
+    assert not_passed(verdicts) == []
+    assert "across a restart" in verdicts["replicas"].summary
