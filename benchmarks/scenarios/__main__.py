@@ -1,60 +1,132 @@
-"""Runs each scenario on a store with the bug that it is written for, and counts the runs that fail.
+"""Measures `pytest -m nemesis -n auto` on correct and on broken stores. It needs Go.
 
-python -m benchmarks.scenarios                       # ten runs for each bug; needs Go
-python -m benchmarks.scenarios figure-eight --twins      # the same store without that bug
-python -m benchmarks.scenarios --nemesis=partition   # another fault, for comparison
+python -m benchmarks.scenarios                          # orchestrator, mended, slow and bugs
+python -m benchmarks.scenarios mended --runs=10
+python -m benchmarks.scenarios bugs --only=figure-eight,late-vote
+python -m benchmarks.scenarios black-box --only=any-log,correct
+
+orchestrator  its own `pytest -m nemesis -n 2`, with whose time the later parts are compared
+mended        the tutorial's store without its bug
+slow          the same, with timers five times as slow
+containers    the same, on its Compose file with three clouds
+hashicorp     benchmarks/raft_store
+bugs          each bug of bugs.py, with -x
+black-box     each safety bug of the orchestrator as a user's class, with -x, and then its correct code
+
+Other flags go to pytest; write them as one word, such as -n4. The runs and the screens are kept in build/scenarios.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
-import subprocess
+import shutil
 import sys
-import tempfile
-import time
-from collections import Counter
-from pathlib import Path
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from statistics import median
 
-from benchmarks.scenarios.bugs import BUGS, build
-from crosswind.reports.terminal.text import ONE_SCENARIO_S
+from benchmarks.black_box import store as black_box
+from benchmarks.black_box.__main__ import SAFETY_BUGS
+from benchmarks.planted_bugs import BUILD, CORRECT
+from benchmarks.raft_store import recorded
+from benchmarks.raft_store.__main__ import build as build_hashicorp
+from benchmarks.scenarios.bugs import BUGS, SLOW_TIMERS, Edit, build
+from benchmarks.scenarios.command import Measurement, measure
 
-
-def run_once(system: Path, nemesis: str, seed: int) -> str:
-    """Run the command as a user does. Return the kind of the first violation, or else the verdict."""
-    arguments = [f"--system={system.name}", "--workload=register", f"--nemesis={nemesis}", f"--seed={seed}"]
-    command = [sys.executable, "-m", "crosswind", "run", *arguments, f"--time-limit={ONE_SCENARIO_S}"]
-    subprocess.run(command, cwd=system.parent, capture_output=True, check=False)
-    results = json.loads((system.parent / "reports/runs/latest/results.json").read_text())
-    anomalies = [anomaly for verdict in results["verdicts"] for anomaly in verdict["anomalies"]]
-    if anomalies:
-        return f"FAIL {min(anomalies, key=lambda anomaly: anomaly['time_ns'] or 0)['kind']}"
-    return "PASS" if results["valid"] == "yes" else str(results["valid"]).upper()
+FOLDER = BUILD / "scenarios"
+USUAL_PARTS = ("orchestrator", "mended", "slow", "bugs")
+PARTS = (*USUAL_PARTS, "containers", "hashicorp", "black-box")
 
 
-def main() -> None:
+@dataclass(frozen=True)
+class Case:
+    """A system on which the command runs."""
+
+    name: str
+    flags: Sequence[str]
+    has_bug: bool = False
+    env: Mapping[str, str] = field(default_factory=dict)
+
+
+def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
+    """Build and yield the systems of one part. only: the bugs to choose; all if it is empty"""
+    match part:
+        case "orchestrator":
+            yield Case(part, ["-n2"])
+        case "mended":
+            yield Case(part, _store(part, []))
+        case "slow":
+            yield Case(part, _store(part, SLOW_TIMERS))
+        case "containers":
+            yield Case(part, _store(part, [], "clouds.py"))
+        case "hashicorp":
+            build_hashicorp()
+            yield Case(part, [f"--system={recorded.__file__}"], env={"PYTHONPATH": str(BUILD.parent)})
+        case "bugs":
+            for bug in BUGS:
+                if bug.scenario in only or not only:
+                    yield Case(bug.scenario, _store(bug.scenario, [*bug.twin, *bug.edits]), has_bug=True)
+        case "black-box":
+            for name in (*SAFETY_BUGS, CORRECT):
+                if name in only or not only:
+                    has_bug = name != CORRECT
+                    env = {black_box.MUTANT: name if has_bug else ""}
+                    yield Case(f"{part}-{name}", [f"--system={black_box.__file__}"], has_bug, env)
+
+
+def _store(name: str, edits: Sequence[Edit], file: str = "minikv.py") -> list[str]:
+    folder = FOLDER / name / "store"
+    shutil.rmtree(folder, ignore_errors=True)
+    return [f"--system={build(folder, edits).with_name(file)}"]
+
+
+def run_case(case: Case, seed: int, pytest_flags: Sequence[str]) -> Measurement:
+    flags = ["-nauto", f"--seed={seed}", *case.flags, *pytest_flags]
+    if case.has_bug:
+        flags.append("-x")
+    measurement = measure(FOLDER / case.name / f"s{seed}", flags, case.env)
+    print(f"{case.name}, seed {seed}: {measurement}", flush=True)
+    return measurement
+
+
+def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("scenarios", nargs="*", help="run only the bugs of these scenarios")
-    parser.add_argument("--runs", type=int, default=10)
-    parser.add_argument("--twins", action="store_true", help="leave the bugs out")
-    parser.add_argument("--nemesis", help="use this fault in place of each bug's scenario")
-    flags = parser.parse_args()
+    parser.add_argument("parts", nargs="*", metavar="PART", default=USUAL_PARTS)
+    parser.add_argument("--runs", type=int, default=1, help="how many seeds each system gets")
+    parser.add_argument("--seed", type=int, default=1, help="the first seed")
+    parser.add_argument("--only", type=lambda text: text.split(","), default=[], metavar="BUGS")
+    options, pytest_flags = parser.parse_known_args()
+    bug_names = [*(bug.scenario for bug in BUGS), *SAFETY_BUGS, CORRECT]
+    for given, known in ((options.parts, PARTS), (options.only, bug_names)):
+        if unknown := set(given) - set(known):
+            parser.error(f"{', '.join(unknown)}: expected some of {', '.join(known)}")
 
-    for bug in BUGS:
-        if flags.scenarios and bug.scenario not in flags.scenarios:
-            continue
-        with tempfile.TemporaryDirectory() as scratch:
-            system = build(Path(scratch, "store"), bug.twin if flags.twins else [*bug.twin, *bug.edits])
-            nemesis = flags.nemesis or f"raft-{bug.scenario}"
-            outcomes = Counter[str]()
-            longest_s = 0.0
-            for seed in range(1, flags.runs + 1):
-                started_s = time.monotonic()
-                outcomes[run_once(system, nemesis, seed)] += 1
-                longest_s = max(longest_s, time.monotonic() - started_s)
-        counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
-        print(f"{bug.scenario}: {counts}; at most {longest_s:.0f} s each", flush=True)
+    orchestrator_s = None
+    all_as_expected = True
+    for part in options.parts:
+        correct: list[Measurement] = []
+        broken: list[Measurement] = []
+        for case in cases_of(part, options.only):
+            measurements = broken if case.has_bug else correct
+            measurements += [run_case(case, options.seed + run, pytest_flags) for run in range(options.runs)]
+
+        if correct:
+            pass_count = sum(run.exit_code == 0 for run in correct)
+            median_s = median(run.wall_s for run in correct)
+            ratio = f", {median_s / orchestrator_s:.2f} times the orchestrator's" if orchestrator_s else ""
+            print(
+                f"== {part}: {pass_count} of {len(correct)} pass; median {median_s:.0f} s{ratio}", flush=True
+            )
+            all_as_expected &= pass_count == len(correct)
+            if part == "orchestrator":
+                orchestrator_s = median_s
+        if broken:
+            times_s = [run.found_s for run in broken if run.found_s is not None]
+            speed = f"; median {median(times_s):.0f} s, at most {max(times_s):.0f} s" if times_s else ""
+            print(f"== {part}: {len(times_s)} of {len(broken)} found{speed}", flush=True)
+            all_as_expected &= len(times_s) == len(broken)
+    return 0 if all_as_expected else 1
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

@@ -27,7 +27,7 @@ OUTCOME = "crosswind-outcome"
 STOPPED = "stopped"
 # A test whose run shows nothing, for example after split votes, gets a new cluster. Each run is judged in full, so this
 # never hides a violation. More runs make a correct system green more often, and cost time if a step is impossible.
-MAX_RUNS = 3
+MAX_RUNS = 4
 
 
 class DefaultItem(RunItem):

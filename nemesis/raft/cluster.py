@@ -298,6 +298,10 @@ class RaftCluster:
     async def resume_syncs(self, node: str) -> None:
         await self._outages.resume_syncs(node)
 
+    @property
+    def moment_s(self) -> float:
+        return self._moment_s
+
     async def wait(self, moments: float = 1.0) -> None:
         """Let time pass, for something that no message shows. A moment is about the shortest election timeout."""
         await asyncio.sleep(moments * self._moment_s)

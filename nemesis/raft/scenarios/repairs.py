@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from crosswind.nemesis.raft.cluster import Elected, RaftCluster
+from crosswind.nemesis.raft.cluster import CANDIDACY, Elected, RaftCluster
 from crosswind.nemesis.raft.scenarios.steps import STRANDED_ENTRIES, strand_entries
+from crosswind.nemesis.raft.traffic import Sent
 
 
 async def repaired_leads(raft: RaftCluster) -> None:
@@ -49,15 +50,17 @@ async def _lead_from_repaired_log(raft: RaftCluster, follower: str) -> None:
     raft.read(raft.leader)
     # Some leaders repair a follower's log only when they have a new entry for it.
     raft.write(raft.leader)
-    await raft.expect(
-        "the old leader sends the entry at that index",
-        "append",
-        sender=raft.leader,
-        to=follower,
-        where=lambda append: (
-            append.term == elected.term
-            and append.body.prev_log_index <= raft.last_index
-            and raft.has_new_entry(append)
-        ),
+
+    def has_that_entry(sent: Sent) -> bool:
+        is_repair = sent.kind == "append" and sent.receiver == follower and sent.term == elected.term
+        return is_repair and sent.body.prev_log_index <= raft.last_index and raft.has_new_entry(sent)
+
+    def has_lost_term(sent: Sent) -> bool:
+        return sent.kind in CANDIDACY and sent.term > elected.term
+
+    step = "the old leader sends the entry at that index"
+    request = await raft.expect(
+        step, sender=raft.leader, where=lambda sent: has_that_entry(sent) or has_lost_term(sent)
     )
+    raft.require(step, has_that_entry(request))
     await raft.wait_for_clients()

@@ -9,6 +9,8 @@ from crosswind.nemesis.raft.traffic import Sent
 
 # How many elections a scenario watches for two rivals, before it begins again.
 MAX_ELECTIONS = 4
+# In a close race, two nodes stand within this share of a moment.
+_CLOSE_RACE = 0.4
 
 
 async def voter_restarts(raft: RaftCluster) -> None:
@@ -66,6 +68,13 @@ async def voter_hears_leader(raft: RaftCluster) -> None:
 
     raft.cut("append", "snapshot")
     raft.hold("vote", to=voter)
+    # The rivals' terms would drift apart. So one that is two terms behind learns the other's, but its vote is cut.
+    raft.release(
+        "vote",
+        sender=rivals,
+        to=rivals,
+        where=lambda request: request.term > raft.term_of(request.receiver) + 1,
+    )
     raft.release("pre-vote", sender=rivals, to=voter)
     raft.release(*BALLOTS, sender=voter)
     if raft.sent("pre-vote"):  # The rivals need its pre-votes, and it cannot stand without theirs.
@@ -165,7 +174,12 @@ async def _ask_until_one_wins(raft: RaftCluster, rivals: tuple[str, str], voter:
         latest_terms = [
             max((sent.term for sent in raft.sent("vote", sender=node)), default=0) for node in rivals
         ]
-        return request.term > term and latest_terms == [request.term, request.term]
+        if request.term <= term or latest_terms != [request.term, request.term]:
+            return False
+        # A candidate may cancel its call after an election timeout, so every other attempt waits for a close race.
+        earliest = raft.sent("vote", sender=rivals, where=lambda sent: sent.term == request.term)[0]
+        gap_s = (raft.sent("vote", sender=rivals)[-1].message.seen_ns - earliest.message.seen_ns) / 1e9
+        return raft.attempt % 2 == 1 or bool(raft.sent("pre-vote")) or gap_s < _CLOSE_RACE * raft.moment_s
 
     def is_in_term(request: Sent) -> bool:
         return request.term == term

@@ -18,13 +18,13 @@ from crosswind.nemesis.raft.scenarios import SCENARIOS
 from crosswind.reports.terminal.text import failure
 from crosswind.system.loading import word_of
 
-# {a scenario that the correct orchestrator rules out: the step that it prevents}
+# {a scenario that the correct orchestrator rules out: why}
 RULED_OUT = {
-    "figure-eight": "the old entry travels without one of the new term",
-    "old-match": "the old entry travels without one of the new term",
-    "voter-restarts": "the second candidate wins a pre-vote",
-    "voter-loses-power": "the second candidate wins a pre-vote",
-    "winner-restarts": "the second candidate wins a pre-vote",
+    "figure-eight": "a new leader sends older entries together",
+    "old-match": "a new leader sends older entries together",
+    "voter-restarts": "the restarted node refuses the pre-vote",
+    "voter-loses-power": "the restarted node refuses the pre-vote",
+    "winner-restarts": "the restarted node refuses the pre-vote",
 }
 
 
@@ -65,7 +65,7 @@ def test_a_scenario_shows_its_bug(name, mutant, anomaly):
 def test_a_scenario_that_is_ruled_out_does_not_pass_alone(name, tmp_path):
     result = run_plan(plan(f"raft-{name}"), tmp_path)
     assert result.validity is Validity.VACUOUS
-    assert f"did not reach the step: {RULED_OUT[name]}" in coverage_of(result).summary
+    assert f"is ruled out: {RULED_OUT[name]}" in coverage_of(result).summary
 
 
 @pytest.mark.slow
