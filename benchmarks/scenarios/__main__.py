@@ -19,6 +19,7 @@ Other flags go to pytest; write them as one word, such as -n4. The runs and the 
 from __future__ import annotations
 
 import argparse
+import os
 import shutil
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -58,6 +59,7 @@ def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
         case "slow":
             yield Case(part, _store(part, SLOW_TIMERS))
         case "containers":
+            os.environ["CGO_ENABLED"] = "0"  # The image has no C library.
             yield Case(part, _store(part, [], "clouds.py"))
         case "hashicorp":
             build_hashicorp()

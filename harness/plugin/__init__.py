@@ -130,12 +130,11 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
     # `pytest_configure` meets the same error again, and reports it.
     with contextlib.suppress(Exception):
         if names_system(config) and (tests := selection(config, 0).of_raft.tests):
-            from crosswind.clusters.machine.usage import read_machine
-            from crosswind.harness.plugin.workers import worker_count
+            from crosswind.harness.plugin.workers import auto_worker_count
 
             if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ:
                 return None
-            return worker_count(tests, read_machine(), config.option.keyword)
+            return auto_worker_count(tests, config.option.keyword)
     arguments = map(str, config.invocation_params.args)
     given_by_hand = any(argument.startswith(("-n", "--numprocesses")) for argument in arguments)
     return None if given_by_hand else 0

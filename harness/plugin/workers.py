@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 import re
+import time
 from collections.abc import Sequence
 
 from xdist.scheduler import LoadScheduling
 from xdist.workermanage import WorkerController
 
-from crosswind.clusters.machine.usage import Reading
+from crosswind.clusters.machine.usage import Reading, read_machine
 from crosswind.harness.adapters.system import UserSystem
 from crosswind.harness.planning.default_tests import DefaultTest
 
@@ -22,28 +23,44 @@ _MAX_BYTES = 4_000_000_000
 # Containers take much CPU to start, and a Compose file may have many besides the nodes.
 _COMPOSE_WORKERS_PER_CORE = 1.0
 _COMPOSE_WORKER_BYTES = 700_000_000
+# Other programs' use of the cores is measured for this long. They may soon end, so a share always counts as spare.
+_SAMPLE_S = 0.3
+_MIN_SPARE_SHARE = 0.25
 
 
-def worker_count(tests: Sequence[DefaultTest], machine: Reading, keyword: str = "") -> int:
-    """Return the number for `-n auto`; 0 means no workers. keyword: the value of -k"""
+def auto_worker_count(tests: Sequence[DefaultTest], keyword: str) -> int:
+    """Return the number for `-n auto` on this machine. keyword: the value of -k"""
+    before = read_machine()
+    time.sleep(_SAMPLE_S)
+    after = read_machine()
+    return worker_count(tests, spare_cores(before, after), after.free_bytes, keyword)
+
+
+def spare_cores(before: Reading, after: Reading) -> float:
+    busy_cores = (after.busy_s - before.busy_s) / (after.at_s - before.at_s)
+    return max(after.cores - busy_cores, _MIN_SPARE_SHARE * after.cores)
+
+
+def worker_count(tests: Sequence[DefaultTest], cores: float, free_bytes: float, keyword: str = "") -> int:
+    """Return how many workers these cores and this memory keep up with; 0 means that pytest needs none."""
     if re.fullmatch(r"[\w-]+", keyword):
         # Only pytest can evaluate an expression, but one word is the usual case, and an idle worker costs its start.
         tests = [
             test for test in tests if keyword.lower() in f"{test.name} {test.topic} {test.plan.id}".lower()
         ]
-    count = min([len(tests), *(_clusters_that_fit(test, machine) for test in tests)])
+    count = min([len(tests), *(_clusters_that_fit(test, cores, free_bytes) for test in tests)])
     return count if count > 1 else 0
 
 
-def _clusters_that_fit(test: DefaultTest, machine: Reading) -> int:
+def _clusters_that_fit(test: DefaultTest, cores: float, free_bytes: float) -> int:
     system = test.plan.subject
     assert isinstance(system, UserSystem)
-    usable_bytes = min(_MAX_BYTES, machine.free_bytes / 2)
+    usable_bytes = min(_MAX_BYTES, free_bytes / 2)
     if system.description.way == "compose":
-        return int(min(_COMPOSE_WORKERS_PER_CORE * machine.cores, usable_bytes / _COMPOSE_WORKER_BYTES))
+        return min(round(_COMPOSE_WORKERS_PER_CORE * cores), int(usable_bytes / _COMPOSE_WORKER_BYTES))
     if test.plan.ssh or not system.description.is_local:
         return 1  # All tests would share the same machines.
-    by_cores = round(_WORKERS_PER_CORE * machine.cores * math.sqrt(system.pace))
+    by_cores = round(_WORKERS_PER_CORE * cores * math.sqrt(system.pace))
     return min(by_cores, int(usable_bytes / _WORKER_BYTES))
 
 
