@@ -119,6 +119,7 @@ nav:
       - Databases and queues:
           - docs/reference/runs.md
           - docs/reference/system-class.md
+          - docs/reference/default-tests.md
           - docs/reference/raft-messages.md
           - docs/reference/workloads.md
           - docs/reference/faults.md
