@@ -77,6 +77,7 @@ nav:
       - docs/database/raft-scenarios.md
       - docs/database/clouds.md
       - docs/database/raft-libraries.md
+      - docs/database/replicas.md
       - docs/database/extending.md
       - docs/database/sql.md
       - docs/database/other-languages.md

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from crosswind.checkers.history import FaultWindow
 from crosswind.checkers.raft.liveness.causes.cause import stored_cause
+from crosswind.checkers.runs.replicas import KIND as REPLICAS_DIFFER
 from crosswind.checkers.runs.stale_reads import LINEARIZABLE_WRITES
 from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports import isolation, points, words
@@ -65,6 +66,7 @@ _ABOUT_TIMING = frozenset(
         "no-progress",
         "no-recovery",
         "node-stuck",
+        "never-caught-up",
         "unanswered",
         "node-died",
         "no-leader",
@@ -163,7 +165,7 @@ class RunFinding:
         steps = self.anomaly.cycle
         if self.anomaly.kind in QUOTING:
             return words.shorten(self.message, _MAX_QUOTED)
-        if stored_cause(self.anomaly):
+        if stored_cause(self.anomaly) or self.anomaly.kind == REPLICAS_DIFFER:
             return self.message
         if not steps:
             return words.first_sentence(self.message)

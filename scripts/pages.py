@@ -26,7 +26,7 @@ from tempfile import TemporaryDirectory
 
 from crosswind.checkers.history import NEMESIS, Call, Op
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.adapters.fault_matrix import WAYS, Least, Led, Most, faults
+from crosswind.harness.adapters.fault_matrix import WAYS, Compared, Least, Led, Most, faults
 from crosswind.harness.judging.judge import judge
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.schedule import FILE as SCHEDULE
@@ -249,7 +249,7 @@ def faults_table() -> str:
 
 def _support(backend: str, fault_name: str) -> str:
     """Return the table's cell: what a system needs for the fault on this backend, or "" if nothing helps."""
-    systems = {"yes": Least, "with `leads`": Led, "with methods": Most}
+    systems = {"yes": Least, "with `leads`": Led, "with `state`": Compared, "with methods": Most}
     for cell, system in systems.items():
         if fault_name in faults(backend, system):
             return cell

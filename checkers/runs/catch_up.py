@@ -76,7 +76,7 @@ def _gaps(faults: Sequence[FaultWindow]) -> Iterator[str]:
     if not surveyed:
         return
     last = surveyed[-1].evidence
-    behind = f"a follower had missed {max(fault.evidence['missed_writes'] for fault in faults):,} writes"
+    behind = f"a follower had missed {last['surveyed_writes']:,} writes"
     if last["snapshot_sent"] is False:
         yield f"no snapshot was sent, although {behind}; {_GET_A_SNAPSHOT}"
     elif last["lacks_snapshot"]:

@@ -30,6 +30,13 @@ class Led(Least):
         raise NotImplementedError
 
 
+class Compared(Least):
+    """A minimal system class whose replicas can be compared."""
+
+    def state(self, node: object) -> object:
+        raise NotImplementedError
+
+
 class _HasAll(type):
     """A metaclass whose classes seem to have every attribute."""
 

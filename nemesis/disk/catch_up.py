@@ -114,6 +114,7 @@ class CatchUp(ReplicaFault):
         moments = self._moments(survey)
         interruption.facts |= {
             "moments": list(map(str, moments)),
+            "surveyed_writes": survey.missed_writes,
             "snapshot_sent": survey.snapshot_sent,
             "lacks_snapshot": survey.lacks_snapshot,
         }

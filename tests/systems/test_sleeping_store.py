@@ -153,6 +153,8 @@ def silencing():
         does = declared(fault)
         is_for_users = fault.on == "nodes" and "services" not in does.harms and "trigger" not in fault.needs
         # These nodes have no Raft, so they cannot play a scenario.
+        # Nor do they have a state.
+        is_for_users = is_for_users and not fault.needs & {"state", "catch-up"}
         if is_for_users and not does.is_scenario and {"processes", "unknown"} & does.harms:
             yield pytest.param(
                 name, marks=pytest.mark.slow if name in ("kill", "rotate") else pytest.mark.long

@@ -40,6 +40,7 @@ def test_routine_calls_suggest_no_snapshot():
 def judged(*other_faults, **evidence):
     usual = {
         "missed_writes": 100,
+        "surveyed_writes": 100,
         "moment": SAVE,
         "moments": [SAVE],
         "snapshot_sent": True,
