@@ -8,6 +8,7 @@ harness/plugin/session.py imports the packages that a run needs.
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 from collections.abc import Generator
 
@@ -83,6 +84,8 @@ def pytest_configure(config: pytest.Config) -> None:
         from crosswind.harness.plugin.session import RunSession
 
         config.pluginmanager.register(RunSession(config), "crosswind-runs")
+        # The modules stay for good. Each full collection would scan them, and stop a run's clients meanwhile.
+        gc.freeze()
     except pytest.UsageError:
         raise
     except Exception as error:

@@ -415,15 +415,16 @@ class RaftCluster:
                 (sent for sent in new_messages if sent.parcel.state != "lost" and match.fits(sent)), None
             )
 
-        return await self._until(find, timeout_s)
+        # Only a new message can change the result, and that ends the wait.
+        return await self._until(find, timeout_s, poll_s=timeout_s)
 
-    async def _until(self, condition: Callable[[], T], timeout_s: float) -> T:
+    async def _until(self, condition: Callable[[], T], timeout_s: float, poll_s: float = _POLL_S) -> T:
         """Wait until `condition` returns a true value, or until the timeout. Return its last result."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         while not (result := condition()) and loop.time() < deadline_s:
             self._has_news.clear()
-            timer = loop.call_later(_POLL_S, self._has_news.set)
+            timer = loop.call_later(max(_POLL_S, min(poll_s, deadline_s - loop.time())), self._has_news.set)
             await self._has_news.wait()
             timer.cancel()
         return result

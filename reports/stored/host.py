@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import platform
 import subprocess
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +59,7 @@ def _git(where: Path, *arguments: str) -> str | None:
     return process.stdout.strip()
 
 
+@cache
 def _version(package: str) -> str | None:
     import importlib.metadata  # slow, and every command imports this module
 

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
+import socket
+import sys
 from pathlib import Path
 
 import pytest
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import addresses
-from crosswind.clusters.machine.addresses import Lease, lease, listen, plan
+from crosswind.clusters.machine.addresses import Lease, accepts_at_once, lease, listen, plan
 from crosswind.clusters.orchestrator import sites
 
 NODES = [*sites.control_plane(5), *sites.WORKERS]
@@ -115,3 +117,12 @@ def test_where_other_loopback_addresses_cannot_be_bound_ports_of_one_are_leased(
     assert not set(first.book.links.values()) & set(second.book.links.values())
     release(first)
     release(second)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other kernels may complete the handshake later")
+def test_only_a_listener_accepts_at_once() -> None:
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        assert not accepts_at_once(server.getsockname())
+        server.listen()
+        assert accepts_at_once(server.getsockname())

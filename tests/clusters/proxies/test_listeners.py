@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.proxies.listeners import Doors, lease
 from crosswind.clusters.proxies.socket_watch.harmless import Harmless
@@ -212,3 +213,19 @@ def test_a_caller_that_has_closed_is_known_by_the_address_that_it_bound():
 async def until_held(lab):
     while not any(link["held_bytes"] for link in lab.doors.facts(TO_A).values()):
         await asyncio.sleep(0.01)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("caller", "idle_survey_s"), [("socket()", 3600), ("old", 0.5)])
+def test_the_watch_of_an_idle_cluster_sees_a_bypass_by_itself(caller, idle_survey_s, monkeypatch):
+    monkeypatch.setattr("crosswind.clusters.proxies.socket_watch.bypasses.IDLE_SURVEY_S", idle_survey_s)
+
+    async def test(lab):
+        lab.do("a", LISTEN)
+        lab.do("b", "old = socket()")
+        assert lab.doors.bypasses() == []
+        lab.do("b", f"c = {caller}; c.connect(real)")
+        return await until(lab.doors._bypasses.seen, 20, 0.05, what="the bypass")
+
+    (message,) = in_lab(test)
+    assert "b dials a directly" in message
