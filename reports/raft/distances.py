@@ -32,7 +32,7 @@ def distances_of(history: History, interval_ns: int) -> Distances | None:
     if recording and not recording.setup.misfit:
         nodes = recording.setup.voters
         samples = list(_by_messages(recording, interval_ns))
-        source = "the last entry that each node has acknowledged"
+        source = "the highest index that each node has acknowledged"
     else:
         nodes = history.facts.get("nodes") or ()
         samples = list(_by_statuses(history, nodes, interval_ns))

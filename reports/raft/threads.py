@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import os
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -46,8 +46,13 @@ def threads_of(run: Run, finding: RunFinding) -> list[NodeThreads]:
     """Return the saved threads of the nodes that a finding or its consequences suspect."""
     anomalies = [finding.anomaly, *(effect.anomaly for effect in finding.consequences)]
     suspects = dict.fromkeys(node for anomaly in anomalies for node in _suspects(run.history, anomaly))
+    return saved_threads(run, suspects)
+
+
+def saved_threads(run: Run, nodes: Iterable[str]) -> list[NodeThreads]:
+    """Return the threads of those of the nodes that seemed stuck at the end of the run."""
     summaries = []
-    for node in suspects:
+    for node in nodes:
         path = run.path / "nodes" / node / THREADS_FILE
         if path.exists():
             summaries.append(summarize(node, _read(path)))

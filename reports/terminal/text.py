@@ -18,7 +18,7 @@ from crosswind.reports import isolation, words
 from crosswind.reports.findings import RunFinding, counted, find
 from crosswind.reports.measure import Measured, measure
 from crosswind.reports.raft.sequence import NOTATION, as_lines
-from crosswind.reports.raft.threads import threads_of
+from crosswind.reports.raft.threads import saved_threads, threads_of
 from crosswind.reports.rows import Row
 from crosswind.reports.secrets import hide
 from crosswind.reports.spans import leader_changes
@@ -121,6 +121,8 @@ def failure(path: Path, *, colour: bool = False) -> str:
 
 
 def _stuck_threads(run: Run, findings: Sequence[RunFinding]) -> list[str]:
+    if not findings:  # A node that gets stuck during the final reads only leaves the run undecided.
+        return thread_lines(saved_threads(run, run.history.facts.get("nodes") or ()), run.path, WIDTH)
     by_node = {threads.node: threads for finding in findings for threads in threads_of(run, finding)}
     return thread_lines(list(by_node.values()), run.path, WIDTH)
 

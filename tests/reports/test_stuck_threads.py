@@ -83,3 +83,9 @@ def test_a_secret_in_a_line_of_code_is_hidden(tmp_path, monkeypatch):
 def test_a_damaged_dump_is_named(tmp_path):
     store(tmp_path, ["no dump"])
     assert "threads.json cannot be read" in failure(tmp_path)
+
+
+def test_an_undecided_run_shows_the_threads_that_it_saved(tmp_path):
+    store(tmp_path, ThreadDump([thread_at(7)]))
+    RunDirectory(tmp_path).write_results([conclude("coverage", "", unknown=["reads were not answered"])])
+    assert "raft.go:7 serve" in failure(tmp_path)
