@@ -14,7 +14,7 @@ from crosswind.harness.planning.shapes import applicable
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.process.idle_restart import IdleRestart
 from crosswind.nemesis.raft.fault import ALL_SCENARIOS, EACH_SCENARIO, Scenarios
-from crosswind.nemesis.raft.liveness.fault import EACH_LIVENESS_TEST
+from crosswind.nemesis.raft.liveness.player import EACH_LIVENESS_TEST
 from crosswind.nemesis.raft.scenario import Topic
 
 # The name of the first test of a class with `raft`. If its cluster does not work, no other test can.

@@ -26,7 +26,7 @@ from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.raft.cluster import VOTERS
 from crosswind.nemesis.raft.fault import QUICK_SCENARIOS
-from crosswind.nemesis.raft.liveness.fault import EACH_LIVENESS_TEST, QUICK_LIVENESS_TESTS
+from crosswind.nemesis.raft.liveness.player import EACH_LIVENESS_TEST, QUICK_LIVENESS_TESTS
 from crosswind.system.orchestrator.mutants import resolve
 
 # {a field of Plan: the value that the user has given}. These values override those of the matrix.

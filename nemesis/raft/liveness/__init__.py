@@ -6,5 +6,5 @@ the majority need each node. The checkers judge them like any other run.
 situations.py  the tests. Each is a short function that steers a `LiveCluster`
 cluster.py     `LiveCluster`: the writes and the waits from which they are written
 held.py        takes nodes out, brings them back, and records for the checkers what held when
-fault.py       the nemesis that plays the tests
+player.py      the nemesis that plays the tests
 """

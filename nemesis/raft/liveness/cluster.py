@@ -168,7 +168,7 @@ class LiveCluster:
         if not has_happened:
             raise NotReached(step)
 
-    # The beginning and the end, for fault.py.
+    # The beginning and the end, for player.py.
 
     async def begin(self) -> None:
         self.require("at least three nodes vote", len(self.nodes) >= VOTERS)
