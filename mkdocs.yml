@@ -75,6 +75,7 @@ nav:
       - docs/database/hunt.md
       - docs/database/raft.md
       - docs/database/raft-scenarios.md
+      - docs/database/raft-liveness.md
       - docs/database/clouds.md
       - docs/database/raft-libraries.md
       - docs/database/replicas.md

@@ -47,7 +47,10 @@ class Scene:
         """Send these messages once a second. {+5} stands for that second plus 5, and {90-} for 90 minus it."""
         for second in range(start_s, end_s):
             filled = re.sub(r"\{\+(\d+)\}", lambda match, second=second: str(second + int(match[1])), text)
-            self.send(second, re.sub(r"\{(\d+)-\}", lambda match, second=second: str(int(match[1]) - second), filled))
+            self.send(
+                second,
+                re.sub(r"\{(\d+)-\}", lambda match, second=second: str(int(match[1]) - second), filled),
+            )
         return self
 
     def writes(self, start_s, end_s, outcome, nodes=NODES):

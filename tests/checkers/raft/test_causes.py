@@ -18,7 +18,8 @@ WITH_LEADER = {
     "answers-nothing": "a → b  AppendEntries term=1 prev=1@1 [2@1] commit=1",
     "unanswered-appends": "a → b  AppendEntries term=1 prev=1@1 [2@1] commit=1\nb → c  PreVote term=2 last=1@1",
     "peer-neglected": "a → c  AppendEntries term=1 prev=1@1 [2@1] commit=1",
-    "snapshot-repeats": "a → b  InstallSnapshot term=1 last=9@1\na → b  AppendEntries term=1 prev=9@1 [] commit=9" + REFUSED,
+    "snapshot-repeats": "a → b  InstallSnapshot term=1 last=9@1\na → b  AppendEntries term=1 prev=9@1 [] commit=9"
+    + REFUSED,
     "term-ignored": "a → b  AppendEntries term=1 prev=1@1 [] commit=1\nb → a  append refused, term=7",
     "same-refusal": "a → b  AppendEntries term=1 prev=9@1 [] commit=9" + REFUSED,
     "slow-repair": "a → b  AppendEntries term=1 prev={900-}@1 [] commit=900" + REFUSED,

@@ -61,7 +61,11 @@ def test_a_healthy_majority_must_acknowledge_a_write(scene, expected):
 
 def test_a_leader_that_hears_nobody_fails_only_if_check_quorum_is_promised():
     def deaf(**promises):
-        return stuck(**promises).cut("ba ca", 4, 30).repeat(4, 30, "a → b  AppendEntries term=1 prev=1@1 [] commit=1")
+        return (
+            stuck(**promises)
+            .cut("ba ca", 4, 30)
+            .repeat(4, 30, "a → b  AppendEntries term=1 prev=1@1 [] commit=1")
+        )
 
     (warning,) = of_writes(deaf()).warnings
     assert warning.endswith("Raft allows that; check-quorum prevents it")
@@ -93,7 +97,9 @@ def test_a_follower_must_acknowledge_the_commit_index_in_time(caught_up_s, expec
 @pytest.mark.parametrize(("end_s", "expected"), [(20, "unknown"), (30, "follower-behind")])
 def test_answers_to_clients_and_to_bare_heartbeats_show_no_catching_up(end_s, expected):
     scene = Scene(end_s).fault("kill", "c", 4, 10).send(5, WITHOUT_C).writes(10, end_s, "fail", "c")
-    scene.repeat(10, end_s, "a → c  AppendEntries term=1 prev=0@0 [] commit=0\nc → a  append accepted, term=1")
+    scene.repeat(
+        10, end_s, "a → c  AppendEntries term=1 prev=0@0 [] commit=0\nc → a  append accepted, term=1"
+    )
     assert outcome(recovery(scene.history())) == expected
 
 

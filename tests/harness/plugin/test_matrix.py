@@ -30,9 +30,13 @@ def select(pytester, monkeypatch):
 
 def test_it_sweeps_raft_and_jobs_and_each_run_has_a_seed_of_its_own(select):
     tests = select()
-    assert [sweep.id for sweep in tests.sweeps] == ["raft-sweep-simulator-s7", "jobs-sweep-simulator-s7"]
+    assert [sweep.id for sweep in tests.sweeps] == [
+        f"{name}-sweep-simulator-s7" for name in ("raft", "jobs", "liveness")
+    ]
     assert {plan.rate for plan in tests.sweeps[0].plans} == {2, 8, 80}
-    assert len({plan.seed for plan in tests.plans}) == len([matrix.SCENARIOS_RUN, *matrix.RUNS])
+    assert len({plan.seed for plan in tests.plans}) == len(
+        [matrix.SCENARIOS_RUN, matrix.LIVENESS_RUN, *matrix.RUNS]
+    )
     assert {plan.workload for plan in tests.plans} == {"append", "register", "jobs"}
     assert all(f"--snapshot-entries={plan.snapshot_entries}" in plan.command for plan in tests.plans)
     assert tests.left_out == []

@@ -12,7 +12,9 @@ pytestmark = pytest.mark.slow
 
 
 def run(name, runs, **options):
-    return run_plan(Plan("register", (f"raft-{name}",), 1, "simulator", **{**LIVENESS_SETTINGS, **options}), runs)
+    return run_plan(
+        Plan("register", (f"raft-{name}",), 1, "simulator", **{**LIVENESS_SETTINGS, **options}), runs
+    )
 
 
 @pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.long)])
