@@ -69,6 +69,7 @@ def test_a_package_imports_only_what_the_table_allows(package: str) -> None:
         "_moved",
         "_polling",
         "_raft_messages",
+        "_raft_replication",
         "_records",
         "_secret_words",
         "_stored_texts",

@@ -207,4 +207,4 @@ def _first_damage_ns(history: History) -> int:
     times += [
         fault.inject_ns for fault in history.faults() if damages(fault) or fault.evidence.get("excused")
     ]
-    return min([facts["phases"]["end"], *times])
+    return int(min([facts["phases"]["end"], *times]))
