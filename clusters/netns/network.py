@@ -9,6 +9,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import asdict
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from crosswind._polling import until
@@ -178,6 +179,7 @@ class Network(Links):
         super().__init__()
         self.pid = process.pid
         self._ended = ended
+        self._lag_file: Path | None = None
         self._watching: asyncio.Task[None] | None = None
         self._pipe = Pipe(process, "the process that shapes packets", ended=self._fail)
 
@@ -236,6 +238,13 @@ class Network(Links):
     async def ask(self, verb: str, **arguments: Any) -> Any:
         return await self._pipe.ask(verb, timeout_s=ANSWERS_WITHIN_S, **arguments)
 
+    async def log_lag(self, path: Path) -> None:
+        """Append the shaper's stalls to the host's lag, now and from now on. The shaper must have the host's clock."""
+        self._lag_file = path
+        stalls = await self._pipe.ask("take_lag", timeout_s=STANDS_STILL_S)
+        with path.open("a") as file:
+            file.writelines(f"[{time_ns}, {lag_ns}]\n" for time_ns, lag_ns in stalls)
+
     def notify(self, verb: str) -> None:
         """Send a request without waiting for its answer."""
         self._pipe.notify(verb)
@@ -246,6 +255,8 @@ class Network(Links):
             while True:
                 await asyncio.sleep(WATCH_S)
                 await self._pipe.ask("harmed", timeout_s=STANDS_STILL_S)
+                if self._lag_file:
+                    await self.log_lag(self._lag_file)
         except ClusterError as error:
             self._fail(error)
 

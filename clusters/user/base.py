@@ -29,7 +29,7 @@ from crosswind.clusters.machine.open_files import written_outside
 from crosswind.clusters.user.actions import actions_of
 from crosswind.clusters.user.clients.client import UNCERTAIN, Calls, UserClient, describe
 from crosswind.clusters.user.clients.routes import ClientRoutes
-from crosswind.clusters.user.clouds import Clouds
+from crosswind.clusters.user.clouds import MEASURED_WITHIN_S, Clouds
 from crosswind.clusters.user.layout import Layout, expect_arguments
 from crosswind.clusters.user.options import Options
 from crosswind.system.commands import Shell
@@ -328,7 +328,14 @@ class Described(ABC):
         """Wait until one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
         self.logs.start()
         if pairs := self.clouds.distant_pairs():
-            self.measured_round_trips_ms = self.clouds.proven(await self._round_trips_ms(pairs))
+            trips_ms: list[float | None] = await until(
+                partial(self._round_trips_ms, pairs),
+                MEASURED_WITHIN_S,
+                POLL_S,
+                self.clouds.are_punctual,
+                what="the round trips between the clouds",
+            )
+            self.measured_round_trips_ms = self.clouds.proven(trips_ms)
         if self._client_programs is not None:
             with waiting_for("the client program to start"):
                 await self._calls.call(self._client_programs.warm_up)

@@ -8,8 +8,12 @@ from dataclasses import dataclass, field
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import Pair
 
-# A timer may fire this much too early in each of the two directions together.
+# The timers of both directions together may fire this much too early.
 _TIMER_SLACK_MS = 2.0
+# This leaves room for a user's own gateway. With more, elections would fail by the fault of the machine.
+_MAX_EXCESS_MS = 200.0
+# A machine may be that busy only while the nodes start.
+MEASURED_WITHIN_S = 15.0
 
 
 @dataclass(frozen=True)
@@ -34,12 +38,22 @@ class Clouds:
     def distant_pairs(self) -> list[Pair]:
         return [(a, b) for a, b in self.round_trips_ms if self.zones[a] != self.zones[b]]
 
+    def are_punctual(self, measured_ms: Sequence[float | None]) -> bool:
+        """Return whether none of the round trips of `distant_pairs` was far too long."""
+        trips_ms = zip(self.distant_pairs(), measured_ms, strict=True)
+        return all((trip_ms or 0) <= self.round_trips_ms[pair] + _MAX_EXCESS_MS for pair, trip_ms in trips_ms)
+
     def proven(self, measured_ms: Sequence[float | None]) -> dict[str, float]:
         """Return the shortest round trip between each two clouds, such as {"aws-gcp": 50.4}.
 
-        Raises ClusterError if one is too short, or is not known. Two nodes that share no network need no answer.
+        Raises ClusterError if one is wrong, or is not known. Two nodes that share no network need no answer.
         measured_ms: the round trip of each of `distant_pairs`, or None if no answer came
         """
+        if not self.are_punctual(measured_ms):
+            raise ClusterError(
+                f"a round trip between clouds took {max(filter(None, measured_ms)):.0f} ms, far more than their"
+                " distance; the machine is probably too busy, so run fewer tests at once"
+            )
         by_clouds: dict[str, list[float]] = {}
         for (a, b), trip_ms in zip(self.distant_pairs(), measured_ms, strict=True):
             trips_ms = by_clouds.setdefault(f"{self.zones[a]}-{self.zones[b]}", [])

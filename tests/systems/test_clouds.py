@@ -58,7 +58,8 @@ def test_a_mistake_gets_its_remedy(attributes, message):
 
 
 @pytest.mark.parametrize(
-    ("trip_ms", "message"), [(25.0, "took 25 ms, and not 50"), (None, "cannot be measured")]
+    ("trip_ms", "message"),
+    [(25.0, "took 25 ms, and not 50"), (500.0, "too busy"), (None, "cannot be measured")],
 )
 def test_a_distance_needs_its_proof(trip_ms, message):
     with pytest.raises(crosswind.ClusterError, match=message):

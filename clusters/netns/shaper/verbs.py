@@ -9,6 +9,7 @@ from typing import Any
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.netns.ends import CLIENTS, End
 from crosswind.clusters.netns.shaper.connections import Connections
+from crosswind.clusters.netns.shaper.lag import LagMeter
 from crosswind.clusters.netns.shaper.link import EXACT, Link
 from crosswind.clusters.netns.shaper.namespace import Namespace
 from crosswind.clusters.netns.shaper.probes import round_trip_ms
@@ -66,6 +67,7 @@ class Shaper:
         self._queue_numbers: dict[str, int] = {}
         self._addresses: set[str] = set()
         self._spared: list[Spared] = []
+        self._lag_meter: LagMeter | None = None
 
     async def configure(self, seed: int, delay_ms: float) -> None:
         self._seed = seed
@@ -74,6 +76,11 @@ class Shaper:
     async def set_delays(self, delays_s: list[tuple[str, str, float]]) -> None:
         """Give some links their own constant delay, as (sender, receiver, delay). Call this before the first `move`."""
         self._delays_s = {(sender, receiver): delay_s for sender, receiver, delay_s in delays_s}
+
+    async def take_lag(self) -> list[tuple[int, int]]:
+        """Return this process' stalls since the last call. The first call begins to measure them."""
+        self._lag_meter = self._lag_meter or LagMeter()
+        return self._lag_meter.take()
 
     async def callers(self, node: str, port: int) -> list[int]:
         """Return the source ports of the connections to a node's port."""

@@ -59,6 +59,8 @@ UP_WITHIN_S = 900.0
 NUMBER_LABEL = "com.docker.compose.container-number"
 # Connections to a node that does not run are refused at once, whoever has its address now.
 NOWHERE = "127.0.0.1:1"
+# Eight times Docker's default.
+_SIDE_CPU_SHARES = 8192
 
 
 @dataclass
@@ -249,6 +251,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             compose_copy.put_on_disks(copy, project.members, disks)
         services = copy["services"]
         if self._has_holders:
+            # Every packet between the nodes waits for the shaper, so it must not wait for them.
+            services[compose_copy.SIDE]["cpu_shares"] = _SIDE_CPU_SHARES
             project.members = holders.add_holders(copy, project.members)
             project.renewed = {
                 node
@@ -284,6 +288,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             asked_ns = time.monotonic_ns()
             check_clock(asked_ns, (await self._shaper.ask("take_capture"))["until_ns"])
             await self._shaper.ask("capture", nodes=self.raft_recorder.nodes)
+        if self.raft_recorder:  # Only then is it known that the containers have our clock.
+            await self._network.log_lag(self._data_dir / host.LAG)
 
     async def stop(self) -> None:
         """Remove every container, network and volume of this run. Idempotent."""
