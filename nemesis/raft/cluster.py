@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Iterator
+from functools import cached_property
 from typing import Any, NamedTuple, TypeVar
 
 from crosswind.nemesis.raft.outages import Outages
@@ -49,14 +50,15 @@ class Reached(NamedTuple):
 class RaftCluster:
     """Three Raft nodes, as a scenario steers them.
 
-        raft.isolate(raft.leader)
-        elected = await raft.elect(*raft.followers)
+        raft.isolate(raft.initial_leader)
+        elected = await raft.elect(*raft.initial_followers)
 
     At first all messages pass, and all logs are equal. The run's load rests, so the logs grow only by `write`.
     A method that waits raises NotReached after a timeout, which ends the scenario. Whatever ends it, all messages that
     still wait are delivered, and all nodes run again.
 
-    leader, followers: the nodes' roles at the beginning. The seed decides the order of the followers
+    initial_leader:    the leader at the beginning, also after an election. `elect` returns the new one
+    initial_followers: the other two nodes. The seed decides their order
     term, last_index:  the leader's term and the end of the logs at the beginning
     attempt:           0, or how often the scenario has already missed a step by chance
     missed:            the steps that earlier attempts have missed
@@ -74,8 +76,8 @@ class RaftCluster:
         attempt: int,
     ) -> None:
         self.nodes = tuple(links.voters)
-        self.leader = ""
-        self.followers: tuple[str, ...] = ()
+        self.initial_leader = ""
+        self.initial_followers: tuple[str, ...] = ()
         self.term = 0
         self.last_index = 0
         self.attempt = attempt
@@ -92,6 +94,18 @@ class RaftCluster:
         self._operations: list[asyncio.Task[bool]] = []
         # How many messages `begin` has seen. A scenario's steps wait only for later ones.
         self._earlier_count = 0
+
+    # The names of an earlier release. A scenario may assign to them, which a plain property would refuse.
+
+    @cached_property
+    def leader(self) -> str:
+        """Return `initial_leader`."""
+        return self.initial_leader
+
+    @cached_property
+    def followers(self) -> tuple[str, ...]:
+        """Return `initial_followers`."""
+        return self.initial_followers
 
     # Which messages pass. The latest rule that fits a message decides.
 
@@ -350,20 +364,22 @@ class RaftCluster:
         await self._clients.take_over(self.nodes)
         await self._links.intercept(self._traffic.add)
         heartbeat = await self.expect("a node leads", "append")
-        self.leader = heartbeat.sender
+        self.initial_leader = heartbeat.sender
         self.term = heartbeat.term
-        followers = [node for node in self.nodes if node != self.leader]
-        self.followers = tuple(followers if pick < 0.5 else reversed(followers))
+        followers = [node for node in self.nodes if node != self.initial_leader]
+        self.initial_followers = tuple(followers if pick < 0.5 else reversed(followers))
 
-        await self.commit(self.leader)
-        self.last_index = max(append.last_index or 0 for append in self.sent("append", sender=self.leader))
+        await self.commit(self.initial_leader)
+        self.last_index = max(
+            append.last_index or 0 for append in self.sent("append", sender=self.initial_leader)
+        )
         acks = self.sent("append-reply", where=lambda reply: reply.body.success)
         self.require(
             "a reply says which entries it acknowledges; name its match_index in Raft(fields=…)",
             not acks or any(ack.last_index is not None for ack in acks),
             is_chance=False,
         )
-        for follower in self.followers:
+        for follower in self.initial_followers:
             await self.expect(
                 f"{follower} has the leader's log",
                 "append-reply",

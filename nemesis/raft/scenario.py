@@ -76,8 +76,8 @@ def raft_scenario(*, crash: Crash | None = None) -> Callable[[Steer], Steer]:
 
         @crosswind.raft_scenario()
         async def leader_is_cut_off(raft: crosswind.RaftCluster) -> None:
-            raft.isolate(raft.leader)
-            await raft.elect(*raft.followers)
+            raft.isolate(raft.initial_leader)
+            await raft.elect(*raft.initial_followers)
 
     crash: how `raft.crash` ends nodes. A scenario without it cannot end any
     """

@@ -24,10 +24,10 @@ async def deposed_read(raft: RaftCluster) -> None:
 
     If it answers without asking a majority, the read is stale.
     """
-    raft.isolate(raft.leader)
+    raft.isolate(raft.initial_leader)
     read = await _ask_deposed_leader(raft)
-    await raft.resume(raft.leader)
-    await raft.finish(read, raft.read(raft.leader))
+    await raft.resume(raft.initial_leader)
+    await raft.finish(read, raft.read(raft.initial_leader))
 
 
 async def late_ack(raft: RaftCluster) -> None:
@@ -35,20 +35,20 @@ async def late_ack(raft: RaftCluster) -> None:
 
     If it takes them as proof that it leads now, the read is stale.
     """
-    raft.hold("append-reply", to=raft.leader)
+    raft.hold("append-reply", to=raft.initial_leader)
     ack = await raft.expect(
         "a follower acknowledges a heartbeat",
         "append-reply",
         where=lambda reply: reply.body.success and reply.parcel.state == "waiting",
     )
-    raft.isolate(raft.leader)
+    raft.isolate(raft.initial_leader)
     read = await _ask_deposed_leader(raft)
     is_awake = raft.from_now()
-    await raft.resume(raft.leader)
+    await raft.resume(raft.initial_leader)
     # The read must come first. A leader that waits for its earlier calls sends nothing to show that it runs again.
-    await raft.watch_for(sender=raft.leader, where=is_awake, moments=REQUEST_ARRIVES)
+    await raft.watch_for(sender=raft.initial_leader, where=is_awake, moments=REQUEST_ARRIVES)
     await deliver_to_leader(raft, "the old acknowledgement arrives", ack, raft.term)
-    await raft.finish(read, raft.read(raft.leader))
+    await raft.finish(read, raft.read(raft.initial_leader))
 
 
 async def replaced_entry(raft: RaftCluster) -> None:
@@ -61,17 +61,17 @@ async def replaced_entry(raft: RaftCluster) -> None:
         elected = await replace_leader(raft)
     else:
         # A client's timeout may be shorter than an election.
-        raft.isolate(raft.leader)
+        raft.isolate(raft.initial_leader)
         elected = await replace_leader(raft)
         writes = await _write_at_deposed_leader(raft)
     is_connected = raft.from_now()
-    raft.connect(elected.leader, raft.leader)
+    raft.connect(elected.leader, raft.initial_leader)
     await raft.expect(
         "the successor calls the old leader",
         "append",
         "snapshot",
         sender=elected.leader,
-        to=raft.leader,
+        to=raft.initial_leader,
         where=is_connected,
     )
     # From this message on, a correct node may tell its clients that it no longer leads.
@@ -79,14 +79,14 @@ async def replaced_entry(raft: RaftCluster) -> None:
     await raft.expect(
         "the old leader accepts another entry at that index",
         "append-reply",
-        sender=raft.leader,
+        sender=raft.initial_leader,
         where=raft.has_new_entry,
     )
     step = "the old leader learns that the other entry is committed"
     commit = await raft.expect(
         step,
         "append",
-        to=raft.leader,
+        to=raft.initial_leader,
         where=lambda append: is_connected(append) and append.body.leader_commit > raft.last_index,
     )
     await raft.deliver(step, commit)
@@ -99,10 +99,12 @@ async def replaced_entry(raft: RaftCluster) -> None:
 
 async def _write_at_deposed_leader(raft: RaftCluster) -> list[asyncio.Task[bool]]:
     """Let an isolated leader append entries after its successor's election. Return the writes, which now wait."""
-    writes = [raft.write(raft.leader) for _ in range(_WAITING_WRITES)]
+    writes = [raft.write(raft.initial_leader) for _ in range(_WAITING_WRITES)]
     step = "the old leader has an entry that no follower gets"
     request = await raft.expect(
-        step, sender=raft.leader, where=lambda sent: sent.kind in CANDIDACY or raft.has_new_entry(sent)
+        step,
+        sender=raft.initial_leader,
+        where=lambda sent: sent.kind in CANDIDACY or raft.has_new_entry(sent),
     )
     if request.kind in CANDIDACY:
         raise RuledOut("a leader without a majority steps down, and no client waits there for its successor")
@@ -114,11 +116,11 @@ async def new_leader_read(raft: RaftCluster) -> None:
 
     If it answers before it has committed an entry of its own term, the read is stale.
     """
-    successor, voter = raft.followers
+    successor, voter = raft.initial_followers
     raft.cut("append", "snapshot", to=voter)
     raft.cut("append", to=successor, where=lambda append: append.body.leader_commit > raft.last_index)
-    await raft.commit(raft.leader)
-    raft.isolate(raft.leader)
+    await raft.commit(raft.initial_leader)
+    raft.isolate(raft.initial_leader)
 
     elected = await raft.elect(successor, by=voter)
     read = await raft.begin_read(successor)
@@ -135,14 +137,14 @@ async def new_leader_read(raft: RaftCluster) -> None:
 
 async def _ask_deposed_leader(raft: RaftCluster) -> asyncio.Task[bool]:
     """Pause the leader, and let its successor commit a write. Return a read that waits for the leader to wake."""
-    await raft.pause(raft.leader)
+    await raft.pause(raft.initial_leader)
     try:
         await replace_leader(raft)
     except NotReached:
         # Some nodes do nothing else while they connect to a paused peer. The leader stays isolated.
-        await raft.resume(raft.leader)
+        await raft.resume(raft.initial_leader)
         await replace_leader(raft)
-    read = await raft.begin_read(raft.leader)
+    read = await raft.begin_read(raft.initial_leader)
     await raft.wait(REQUEST_ARRIVES)
-    require_leader(raft, "the old leader is asked before it steps down", raft.leader, raft.term)
+    require_leader(raft, "the old leader is asked before it steps down", raft.initial_leader, raft.term)
     return read

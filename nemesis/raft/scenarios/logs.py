@@ -31,10 +31,10 @@ async def shorter_log(raft: RaftCluster) -> None:
 
     If the voter compares only the terms of the last entries, the node wins.
     """
-    candidate, voter = raft.followers
+    candidate, voter = raft.initial_followers
     raft.cut("append", "snapshot", to=candidate)
-    await raft.commit(raft.leader)
-    raft.isolate(raft.leader)
+    await raft.commit(raft.initial_leader)
+    raft.isolate(raft.initial_leader)
 
     request, voters_request = await _stand_with_lesser_log(raft, candidate, voter)
     is_shorter = request.body.last_log_index < voters_request.body.last_log_index
@@ -46,7 +46,7 @@ async def older_log(raft: RaftCluster) -> None:
 
     If the voter compares the lengths first, the node wins, and replaces committed entries.
     """
-    candidate = raft.leader
+    candidate = raft.initial_leader
     await strand_entries(raft, STRANDED_ENTRIES)
     elected = await replace_leader(raft)
     # A refused pre-vote need not tell the candidate the new term. A heartbeat does, and changes no log.
@@ -67,9 +67,9 @@ async def late_append(raft: RaftCluster) -> None:
 
     If the follower cuts its log off after the request's entries, it loses entries that it has acknowledged.
     """
-    follower, other = raft.followers
+    follower, other = raft.initial_followers
     raft.hold("append", to=follower, where=raft.has_new_entry)
-    raft.write(raft.leader)
+    raft.write(raft.initial_leader)
     old = await raft.expect("the leader sends an entry", "append", to=follower, where=raft.has_new_entry)
     raft.overtake(old)
 
@@ -84,9 +84,9 @@ async def late_append(raft: RaftCluster) -> None:
         where=lambda reply: reply.reaches(old.last_index or 0),
     )
     raft.cut("append", "snapshot", to=other)
-    await raft.commit(raft.leader)
+    await raft.commit(raft.initial_leader)
 
-    raft.isolate(raft.leader)
+    raft.isolate(raft.initial_leader)
     await _deliver_in_its_term(raft, "the first request arrives after later ones", old)
     await read_without_leader(raft)
 
@@ -96,16 +96,16 @@ async def deposed_append(raft: RaftCluster) -> None:
 
     If the followers do not compare the terms, they replace committed entries.
     """
-    raft.hold("append", sender=raft.leader, where=raft.has_new_entry)
-    raft.write(raft.leader)
+    raft.hold("append", sender=raft.initial_leader, where=raft.has_new_entry)
+    raft.write(raft.initial_leader)
     old_appends = {}
-    for follower in raft.followers:
+    for follower in raft.initial_followers:
         old_appends[follower] = await raft.expect(
             "the leader sends an entry", "append", to=follower, where=raft.has_new_entry
         )
         # The leader would give up on a connection that stays silent for a whole election.
         raft.overtake(old_appends[follower])
-    raft.isolate(raft.leader)
+    raft.isolate(raft.initial_leader)
 
     elected = await replace_leader(raft)
     is_later = raft.from_now()
@@ -121,28 +121,28 @@ async def leads_again(raft: RaftCluster) -> None:
     If the leader takes it for a reply to its current entries, it commits what only it has. Among three nodes, what the
     follower has acknowledged is still in the leader's log, so a leader that only believes that does no harm here.
     """
-    follower, voter = raft.followers
+    follower, voter = raft.initial_followers
     raft.cut("append", "snapshot", to=voter)
     raft.hold("append-reply", sender=follower, where=raft.has_new_entry)
-    raft.write(raft.leader)
+    raft.write(raft.initial_leader)
     ack = await raft.expect("a follower acknowledges an entry", "append-reply", where=raft.has_new_entry)
 
-    elected = await raft.elect(raft.leader, by=voter)
-    raft.write(raft.leader)
-    raft.read(raft.leader)
+    elected = await raft.elect(raft.initial_leader, by=voter)
+    raft.write(raft.initial_leader)
+    raft.read(raft.initial_leader)
 
     def has_current_entry(append: Sent) -> bool:
         return append.term == elected.term and has_own_entry(append)
 
     if not await raft.watch_for("append", where=has_current_entry, moments=REQUEST_ARRIVES):
         # Some leaders send the entry only after the voter has answered their earlier requests.
-        raft.connect(raft.leader, voter)
+        raft.connect(raft.initial_leader, voter)
         raft.cut("append", where=has_current_entry)
     await raft.expect("the leader has a new entry that no follower gets", "append", where=has_current_entry)
     await deliver_to_leader(raft, "the acknowledgement of the earlier term arrives", ack, elected.term)
     # Its next request shows what it has committed. It need not send one, since its last ones have no reply.
     await raft.watch_for(
-        "append", *CANDIDACY, sender=raft.leader, where=raft.from_now(), moments=STEP_MOMENTS
+        "append", *CANDIDACY, sender=raft.initial_leader, where=raft.from_now(), moments=STEP_MOMENTS
     )
     await raft.wait_for_clients()
 
@@ -152,13 +152,13 @@ async def late_snapshot(raft: RaftCluster) -> None:
 
     If the follower installs it, its log or its state goes back.
     """
-    follower, _ = raft.followers
+    follower, _ = raft.initial_followers
     raft.isolate(follower)
     await raft.pause(follower)  # Otherwise it would come back with a later term.
     for _ in range(ENTRIES_FOR_SNAPSHOT // CONCURRENT_WRITES):
         for _ in range(CONCURRENT_WRITES - 1):
-            raft.write(raft.leader)
-        await raft.commit(raft.leader)
+            raft.write(raft.initial_leader)
+        await raft.commit(raft.initial_leader)
         if raft.sent("snapshot"):
             break
     # Some systems take their snapshots on a timer.

@@ -22,7 +22,7 @@ async def figure_eight(raft: RaftCluster) -> None:
     If the leader commits it by counting replicas, a committed entry is lost.
     """
     rival = await _replicate_old_entries(raft, 1)
-    raft.isolate(raft.leader)
+    raft.isolate(raft.initial_leader)
     # Only this election proves that the rival has an entry with which it can replace the old one.
     await raft.elect(rival.leader, by=rival.voter)
     raft.connect(rival.leader, rival.voter)
@@ -35,7 +35,7 @@ async def old_match(raft: RaftCluster) -> None:
 
     If it has kept that follower's matchIndex, it commits new entries that only it has.
     """
-    first = raft.leader
+    first = raft.initial_leader
     rival = await _replicate_old_entries(raft, OLD_ENTRIES)
     raft.isolate(first)
     await raft.elect(rival.leader, by=rival.voter)
@@ -69,9 +69,9 @@ async def _replicate_old_entries(raft: RaftCluster, count: int) -> Elected:
 
     Return the rival's election.
     """
-    first = raft.leader
+    first = raft.initial_leader
     await strand_entries(raft, count)
-    rival = await raft.elect(*raft.followers)
+    rival = await raft.elect(*raft.initial_followers)
     raft.write(rival.leader)
     raft.isolate(rival.leader)
     again = await raft.elect(first, by=rival.voter)

@@ -22,8 +22,8 @@ async def repaired_restarts(raft: RaftCluster) -> None:
     If it has truncated its log only in memory, the replaced entry is back.
     """
     successor = await _replace_entry_of_leader(raft)
-    await raft.crash(raft.leader)
-    await raft.start(raft.leader)
+    await raft.crash(raft.initial_leader)
+    await raft.start(raft.initial_leader)
     await _lead_from_repaired_log(raft, successor.voter)
 
 
@@ -31,13 +31,13 @@ async def _replace_entry_of_leader(raft: RaftCluster) -> Elected:
     """Let a successor replace the end of the leader's log, without the third node. Then isolate it."""
     # The successor has fewer entries, so overwriting alone does not remove all of these.
     await strand_entries(raft, STRANDED_ENTRIES)
-    successor = await raft.elect(*raft.followers)
-    raft.connect(successor.leader, raft.leader)
+    successor = await raft.elect(*raft.initial_followers)
+    raft.connect(successor.leader, raft.initial_leader)
     await raft.commit(successor.leader)
     await raft.expect(
         "the old leader accepts another entry at that index",
         "append-reply",
-        sender=raft.leader,
+        sender=raft.initial_leader,
         where=raft.has_new_entry,
     )
     raft.isolate(successor.leader)
@@ -45,11 +45,11 @@ async def _replace_entry_of_leader(raft: RaftCluster) -> Elected:
 
 
 async def _lead_from_repaired_log(raft: RaftCluster, follower: str) -> None:
-    elected = await raft.elect(raft.leader, by=follower)
-    raft.connect(raft.leader, follower)
-    raft.read(raft.leader)
+    elected = await raft.elect(raft.initial_leader, by=follower)
+    raft.connect(raft.initial_leader, follower)
+    raft.read(raft.initial_leader)
     # Some leaders repair a follower's log only when they have a new entry for it.
-    raft.write(raft.leader)
+    raft.write(raft.initial_leader)
 
     def has_that_entry(sent: Sent) -> bool:
         is_repair = sent.kind == "append" and sent.receiver == follower and sent.term == elected.term
@@ -60,7 +60,7 @@ async def _lead_from_repaired_log(raft: RaftCluster, follower: str) -> None:
 
     step = "the old leader sends the entry at that index"
     request = await raft.expect(
-        step, sender=raft.leader, where=lambda sent: has_that_entry(sent) or has_lost_term(sent)
+        step, sender=raft.initial_leader, where=lambda sent: has_that_entry(sent) or has_lost_term(sent)
     )
     raft.require(step, has_that_entry(request))
     await raft.wait_for_clients()

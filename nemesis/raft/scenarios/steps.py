@@ -16,21 +16,21 @@ STRANDED_ENTRIES = 4
 async def strand_entries(raft: RaftCluster, count: int) -> list[asyncio.Task[bool]]:
     """Let the leader append entries that reach no follower, and isolate it. Return the writes, which now wait."""
     # Heartbeats still pass, because some leaders send nothing more to a follower until it has answered.
-    raft.cut("append", sender=raft.leader, where=raft.has_new_entry)
-    writes = [raft.write(raft.leader) for _ in range(count)]
+    raft.cut("append", sender=raft.initial_leader, where=raft.has_new_entry)
+    writes = [raft.write(raft.initial_leader) for _ in range(count)]
     await raft.expect(
         "the leader has an entry that no follower gets",
         "append",
-        sender=raft.leader,
+        sender=raft.initial_leader,
         where=raft.has_new_entry,
     )
-    raft.isolate(raft.leader)
+    raft.isolate(raft.initial_leader)
     return writes
 
 
 async def replace_leader(raft: RaftCluster) -> Elected:
     """Let the followers elect one of them, and commit a write without the old leader."""
-    elected = await raft.elect(*raft.followers)
+    elected = await raft.elect(*raft.initial_followers)
     raft.connect(elected.leader, elected.voter)
     await raft.commit(elected.leader)
     return elected
@@ -41,7 +41,7 @@ async def read_without_leader(raft: RaftCluster, leader: str | None = None) -> N
 
     The election shows what their logs have lost. Without it, the leader would repair that unseen.
     """
-    leader = leader or raft.leader
+    leader = leader or raft.initial_leader
     raft.isolate(leader)
     elected = await raft.elect(*(node for node in raft.nodes if node != leader))
     raft.connect(elected.leader, elected.voter)

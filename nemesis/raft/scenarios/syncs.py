@@ -19,7 +19,7 @@ async def follower_loses_power(raft: RaftCluster) -> None:
 
     If it answers before its sync has ended, the next leader lacks the entry.
     """
-    follower, other = raft.followers
+    follower, other = raft.initial_followers
     raft.cut("append", "snapshot", to=other)
     raft.cut(*CANDIDACY)
     await _send_entry_to_stalled_disk(raft, follower)
@@ -49,7 +49,7 @@ async def follower_loses_power(raft: RaftCluster) -> None:
 async def _send_entry_to_stalled_disk(raft: RaftCluster, follower: str) -> None:
     """Stall the disk just before an entry arrives. The sync of an earlier request would silence any follower."""
     raft.hold("append", to=follower, where=raft.has_new_entry)
-    raft.write(raft.leader)
+    raft.write(raft.initial_leader)
     append = await raft.expect("the leader sends an entry", "append", to=follower, where=raft.has_new_entry)
     raft.hold("append", to=follower)
 
@@ -77,7 +77,7 @@ async def _watch_for_early_ack(raft: RaftCluster, follower: str) -> Sent | None:
             return ack
         raise
     # If the leader has given up its call, only the reply to a later one can acknowledge the entry.
-    raft.connect(raft.leader, follower)
+    raft.connect(raft.initial_leader, follower)
     return await watch(STALL_MOMENTS)
 
 
@@ -100,7 +100,7 @@ async def _end_stall(raft: RaftCluster, follower: str) -> None:
 async def _hold_ack_without_stall(raft: RaftCluster, follower: str) -> Sent:
     """Return the held acknowledgement of an entry that only one follower has."""
     # The stall was longer than an election timeout, so the leader may have lost its term.
-    leader, term, voter = await raft.elect(raft.leader, follower)
+    leader, term, voter = await raft.elect(raft.initial_leader, follower)
     raft.connect(leader, voter)
     await raft.commit(leader)
     log_end = max(append.last_index or 0 for append in raft.sent("append") if append.term == term)

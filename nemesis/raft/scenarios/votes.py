@@ -58,13 +58,13 @@ async def voter_hears_leader(raft: RaftCluster) -> None:
 
     If it clears its vote whenever it becomes a follower, both candidates win.
     """
-    voter, follower = raft.followers
-    rivals = (raft.leader, follower)
+    voter, follower = raft.initial_followers
+    rivals = (raft.initial_leader, follower)
     # The voter lacks an entry, so it refuses the winner's first entries, and its log stays behind the loser's.
     raft.cut("append", "snapshot", to=voter)
-    await raft.commit(raft.leader)
+    await raft.commit(raft.initial_leader)
     await raft.pause(voter)  # Otherwise it would spend its vote on itself.
-    await raft.depose(raft.leader)
+    await raft.depose(raft.initial_leader)
 
     raft.cut("append", "snapshot")
     raft.hold("vote", to=voter)
@@ -98,8 +98,8 @@ async def late_vote(raft: RaftCluster) -> None:
     """
     # The old leader is the candidate, because no node refuses its log. Both others get its pre-votes, since the
     # voter's later replies wait behind the vote.
-    candidate = raft.leader
-    voter, _ = raft.followers
+    candidate = raft.initial_leader
+    voter, _ = raft.initial_followers
     await raft.depose(candidate)
     raft.release("pre-vote", sender=candidate)
     raft.release("vote", sender=candidate, to=voter)
@@ -123,8 +123,8 @@ async def late_vote(raft: RaftCluster) -> None:
 
 async def _elect_without_old_leader(raft: RaftCluster) -> Elected:
     """End the leader, and let the followers elect one of them for the very next term."""
-    await raft.crash(raft.leader)
-    elected = await raft.elect(*raft.followers)
+    await raft.crash(raft.initial_leader)
+    elected = await raft.elect(*raft.initial_followers)
     raft.require("the followers agree in their first election", elected.term == raft.term + 1)
     return elected
 
@@ -135,7 +135,7 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent:
     A held request would die with the voter's connections. So the second candidate is the old leader, which has been
     down since the term before, and now stands for the same term.
     """
-    rival = raft.leader
+    rival = raft.initial_leader
     await raft.crash(voter)
     raft.hold(*CANDIDACY, sender=rival, to=voter)
     if raft.attempt % 2 == 0:
