@@ -7,16 +7,12 @@ from __future__ import annotations
 
 import io
 import socket
-import struct
 from typing import NamedTuple
 
 from crosswind.system.interface import Address
 
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-# Its first field holds the payload's length, and in the lowest byte the frame's type. The flags and the stream follow.
-_FRAME_HEAD = struct.Struct(">IBI")
-_DATA, _HEADERS, _RESET, _SETTINGS = 0, 1, 3, 4
-_END_STREAM, _END_HEADERS = 1, 4
+_HEADER_BYTES = 9
 _STREAM = 1
 # A message of gRPC begins with a flag and its length. The empty request asks for the newest revision.
 _EMPTY_MESSAGE = bytes(5)
@@ -44,6 +40,7 @@ def hash_of_keys(address: Address, timeout_s: float) -> KeyHash:
 def _call(address: Address, path: str, timeout_s: float) -> bytes:
     """Send an empty request, and return the reply's message."""
     from hpack import Encoder
+    from hyperframe.frame import DataFrame, Frame, HeadersFrame, RstStreamFrame, SettingsFrame
 
     headers = {
         ":method": "POST",
@@ -54,32 +51,27 @@ def _call(address: Address, path: str, timeout_s: float) -> bytes:
         "te": "trailers",
     }
     frames = [
-        _frame(_SETTINGS, 0, 0, b""),
-        _frame(_HEADERS, _END_HEADERS, _STREAM, Encoder().encode(headers)),
-        _frame(_DATA, _END_STREAM, _STREAM, _EMPTY_MESSAGE),
+        SettingsFrame(),
+        HeadersFrame(_STREAM, Encoder().encode(list(headers.items())), flags=["END_HEADERS"]),
+        DataFrame(_STREAM, _EMPTY_MESSAGE, flags=["END_STREAM"]),
     ]
     with (
         socket.create_connection((address.host, address.port), timeout_s) as connection,
         connection.makefile("rb") as replies,
     ):
-        connection.sendall(_PREFACE + b"".join(frames))
+        connection.sendall(_PREFACE + b"".join(frame.serialize() for frame in frames))
         body = b""
-        while len(head := replies.read(_FRAME_HEAD.size)) == _FRAME_HEAD.size:
-            length_and_type, flags, stream = _FRAME_HEAD.unpack(head)
-            length, frame_type = divmod(length_and_type, 256)
+        while len(head := replies.read(_HEADER_BYTES)) == _HEADER_BYTES:
+            frame, length = Frame.parse_frame_header(memoryview(head))
             payload = replies.read(length)
-            if frame_type == _DATA:
+            if isinstance(frame, DataFrame):
                 body += payload
-            has_ended = stream == _STREAM and flags & _END_STREAM
+            has_ended = frame.stream_id == _STREAM and "END_STREAM" in frame.flags
             if has_ended and body:
                 return body[len(_EMPTY_MESSAGE) :]
-            if has_ended or frame_type == _RESET:
+            if has_ended or isinstance(frame, RstStreamFrame):
                 break
     raise ConnectionError(f"etcd gave no reply to {path}")
-
-
-def _frame(frame_type: int, flags: int, stream: int, payload: bytes) -> bytes:
-    return _FRAME_HEAD.pack(len(payload) * 256 + frame_type, flags, stream) + payload
 
 
 def _fields(message: bytes) -> tuple[dict[int, int], dict[int, bytes]]:
