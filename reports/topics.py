@@ -99,13 +99,19 @@ def by_topic(outcomes: Sequence[Outcome]) -> list[TopicRow]:
 def by_rule(outcomes: Sequence[Outcome]) -> list[BrokenRule]:
     """Return each broken rule once. Those of Raft come first, and a rule's quickest test."""
     shown = [(violation, outcome) for outcome in outcomes for violation in outcome.violations]
-    shown.sort(key=lambda pair: (not pair[0].is_of_raft, pair[1].duration_s))
+    shown.sort(key=lambda pair: _rank(*pair))
     rules: dict[str, BrokenRule] = {}
     for violation, outcome in shown:
         broken = rules.setdefault(violation.rule, BrokenRule(violation.rule, [], []))
         broken.tests.append(outcome)
         broken.clients_saw[:] = dict.fromkeys([*broken.clients_saw, *violation.clients_saw])
     return list(rules.values())
+
+
+def _rank(violation: Violation, outcome: Outcome) -> tuple[bool, bool, float]:
+    # A test prints the proof of its first violation, so it is a poor example of a later one.
+    is_later = violation != outcome.violations[0]
+    return not violation.is_of_raft, is_later, outcome.duration_s
 
 
 def write_outcomes(runs: Path, outcomes: Sequence[Outcome]) -> None:

@@ -178,7 +178,7 @@ def test_a_bug_fails_by_its_rule_and_a_case_that_is_ruled_out_is_skipped(pyteste
     done = pytester.runpytest_subprocess(*flags, "-k", "shorter-log or figure-eight", "--junitxml=junit.xml")
     done.assert_outcomes(failed=1, skipped=1)
     done.stdout.fnmatch_lines(
-        ["1. Broken: *(Raft, *", "   shown by: shorter-log", "*--nemesis=raft-shorter-log*"]
+        ["1. Broken: A vote goes only *", "   shown by: shorter-log", "*--nemesis=raft-shorter-log*"]
     )
     skipped = ElementTree.parse(pytester.path / "junit.xml").find(".//skipped")
     assert "its own term" in skipped.get("message")
