@@ -151,8 +151,12 @@ class Stalls(Findings):
 
         is_final = period.end_ns == history.facts["phases"]["end"] and history.facts.get("recovered") is False
         anomaly = Anomaly("no-recovery" if is_final else "no-progress", message, time_ns=wait.start_ns)
-        cause = cause or why_no_write(history, period.present, wait.start_ns, wait.end_ns)
-        self.add(timeliness, anomaly, cause, must_vote=period.present if period.absent else ())
+        self.add(
+            timeliness,
+            anomaly,
+            lambda: cause or why_no_write(history, period.present, wait.start_ns, wait.end_ns),
+            must_vote=period.present if period.absent else (),
+        )
 
 
 def _deaf_leader(history: History, period: Period, wait: Wait) -> Cause | None:

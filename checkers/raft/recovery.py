@@ -71,6 +71,8 @@ class _Rest:
         is_end_judged = (
             bool(judged) and judged[-1].end_ns == history.facts["phases"]["end"] <= timeline.until_ns
         )
+        last_sign = timeline.signs[-1] if timeline.signs and is_end_judged else None
+        self._lacks_acknowledgements = last_sign is not None and not last_sign.commit_index
         if not is_end_judged:
             self.summary += (
                 "; the run's end was not judged, since a node or the recording was no longer whole"
@@ -81,6 +83,10 @@ class _Rest:
 
     def require_last_catch_up(self) -> None:
         """Leave the verdict undecided if the run has ended before a follower caught up."""
+        if self._lacks_acknowledgements:
+            self.unknown.append(
+                "no reply says which entries it acknowledges; name its match_index in Raft(fields=…)"
+            )
         self.unknown += [
             f"the run ended before {node} had reached the commit index" for node in self._still_behind
         ]

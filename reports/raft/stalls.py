@@ -37,7 +37,7 @@ USUAL_CAUSES = {
     "snapshot-repeats": (
         "the leader does not move nextIndex and matchIndex past the snapshot",
         "the follower drops the snapshot, or afterwards refuses the entry that follows it",
-        "the transfer takes longer than its timeout",
+        "the snapshot is too large for the transport, or takes longer than its timeout",
     ),
     "term-ignored": (
         "the handler of a reply does not adopt its later term, or does so only after a success",

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from crosswind.checkers.history import History
@@ -48,13 +50,14 @@ class Elections(Findings):
         self._timeline = timeline
         self._limit_ns = limit_ns(history)
         self._elections = list(_elections(timeline.between(0, timeline.until_ns)))
-        self._stalls = [(time_ns, lag_ns) for time_ns, lag_ns in history.lag if lag_ns >= _MIN_STALL_NS]
+        self._stalls = sorted((time_ns, lag_ns) for time_ns, lag_ns in history.lag if lag_ns >= _MIN_STALL_NS)
+        self._longest_stall_ns = max((lag_ns for _, lag_ns in self._stalls), default=0)
 
         for period in periods:
             if period.is_fault_free:
                 self._judge_repeats(period)
-            elif period.partial_cut:
-                self._report_partial_cut(period)
+            else:
+                self._report_repeats_under_fault(period)
         for before, absence, after in zip(periods, periods[1:], periods[2:], strict=False):
             if before.is_fault_free and after.is_fault_free and set(absence.absent.values()) == {CUT_OFF}:
                 self._judge_return(before, absence, after)
@@ -67,13 +70,19 @@ class Elections(Findings):
         )
         series = certain or self._first_series(elections)
         if not series:
+            if len(elections) >= REPEATED:
+                self._warn(
+                    f"{len(elections)} elections happened without a fault, but too far apart to fail the run"
+                )
             return
         first_ns = series[0].candidacy.time_ns
         message = (
             f"{count(len(series), 'leader')} lost their terms within {seconds(series[-1].won_ns - first_ns)},"
             " although no fault was active"
         )
-        cause = why_deposed(self._history, [(election.old_leader, election.candidacy) for election in series])
+        cause = partial(
+            why_deposed, self._history, [(election.old_leader, election.candidacy) for election in series]
+        )
         anomaly = Anomaly("elections-repeat", message, time_ns=first_ns)
         self.add(Met.LATE if certain else Met.HOST_TOO_SLOW, anomaly, cause)
 
@@ -108,16 +117,22 @@ class Elections(Findings):
             )
             # The other nodes rightly grant a pre-vote if the host has just kept the leader from them.
             is_doubtful = self._may_be_from_host(election._replace(waited_from_ns=election.candidacy.time_ns))
-            cause = why_disturbed(self._history, election.old_leader, election.candidacy)
+            cause = partial(why_disturbed, self._history, election.old_leader, election.candidacy)
             self.add(Met.HOST_TOO_SLOW if is_doubtful else Met.LATE, anomaly, cause)
         else:
             self._warn(
                 "a node that returned after it was cut off deposed the leader. Raft allows that; pre-vote prevents it"
             )
 
-    def _report_partial_cut(self, period: Period) -> None:
-        if len(self._begun_between(period.start_ns, period.end_ns)) >= REPEATED:
+    def _report_repeats_under_fault(self, period: Period) -> None:
+        if len(self._begun_between(period.start_ns, period.end_ns)) < REPEATED:
+            return
+        if period.partial_cut:
             self._warn("elections repeated under a partial partition. Raft allows that; pre-vote prevents it")
+        else:
+            self._warn(
+                f"elections repeated while {period.describe()}; calls to an absent node may delay the heartbeats"
+            )
 
     def _warn(self, warning: str) -> None:
         if warning not in self.warnings:
@@ -149,9 +164,11 @@ class Elections(Findings):
     def _may_be_from_host(self, election: Election) -> bool:
         stood_ns = election.candidacy.time_ns
         wait_ns = max(_MIN_WAIT_NS, stood_ns - election.waited_from_ns)
-        return (
-            lag_within(self._stalls, stood_ns - wait_ns, stood_ns + _MIN_WAIT_NS) >= _STALLED_SHARE * wait_ns
-        )
+        start_ns = stood_ns - wait_ns
+        end_ns = stood_ns + _MIN_WAIT_NS
+        first = bisect_left(self._stalls, (start_ns, 0))
+        last = bisect_left(self._stalls, (end_ns + self._longest_stall_ns, 0))
+        return lag_within(self._stalls[first:last], start_ns, end_ns) >= _STALLED_SHARE * wait_ns
 
 
 def _elections(signs: Sequence[Sign]) -> Iterator[Election]:

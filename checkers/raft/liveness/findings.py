@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from crosswind.checkers.history import History
 from crosswind.checkers.host import TOO_SLOW, Met
 from crosswind.checkers.raft.liveness.causes.cause import Cause
 from crosswind.checkers.verdict import Anomaly
+
+# Each explanation reads the whole recording, and later stalls mostly repeat the first.
+_MAX_EXPLAINED = 3
 
 
 class Findings:
@@ -20,17 +23,24 @@ class Findings:
         self.warnings: list[str] = []
         self._history = history
 
-    def add(self, timeliness: Met, anomaly: Anomaly, cause: Cause, *, must_vote: Sequence[str] = ()) -> None:
+    def add(
+        self,
+        timeliness: Met,
+        anomaly: Anomaly,
+        explain: Callable[[], Cause],
+        *,
+        must_vote: Sequence[str] = (),
+    ) -> None:
         """Record a missed limit. must_vote: the nodes that the finding takes for voters"""
         recording = self._history.raft
         if timeliness is Met.HOST_TOO_SLOW:
             self.unknown.append(f"{TOO_SLOW}: {anomaly.message}")
         elif must_vote and recording and not recording.setup.fixed_members:
-            self.unknown.append(
-                f"{anomaly.message}; but the system may have changed its members; {cause.text}"
-            )
+            self.unknown.append(f"{anomaly.message}; but the system may have changed its members")
+        elif len(self.anomalies) < _MAX_EXPLAINED:
+            self.anomalies.append(with_cause(anomaly, explain()))
         else:
-            self.anomalies.append(with_cause(anomaly, cause))
+            self.anomalies.append(anomaly)
 
 
 def with_cause(anomaly: Anomaly, cause: Cause) -> Anomaly:

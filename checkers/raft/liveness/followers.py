@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 
 from crosswind.checkers.history import History
 from crosswind.checkers.host import Met, judge
@@ -61,23 +62,22 @@ class CatchUps(Findings):
         return True
 
     def _check_keeps_up(self, node: str, period: Period, reached: int) -> None:
-        """Judge each later time in which the node was behind and gained nothing.
+        """Judge each later time in which the node was behind.
 
-        A node that gains entries is not blamed, because a heavy load may outrun a correct follower.
+        A heavy load may outrun a correct follower. So its time begins again whenever both it and the commit index move.
         """
-        behind_since_ns = None
+        wait = None  # The sign at which the node's time began.
         for sign in self._timeline.between(period.start_ns, period.end_ns):
             if sign.node == node and sign.reached > reached:
-                if behind_since_ns and not self._judge(
-                    node, period, behind_since_ns, sign.time_ns, reached + 1
-                ):
-                    return
                 reached = sign.reached
-                behind_since_ns = None
-            if behind_since_ns is None and reached < sign.commit_index:
-                behind_since_ns = sign.time_ns
-        if behind_since_ns:
-            self._judge(node, period, behind_since_ns, period.end_ns, reached + 1)
+                if wait and (reached >= wait.commit_index or sign.commit_index > wait.commit_index):
+                    if not self._judge(node, period, wait.time_ns, sign.time_ns, wait.commit_index):
+                        return
+                    wait = None
+            if wait is None and reached < sign.commit_index:
+                wait = sign
+        if wait:
+            self._judge(node, period, wait.time_ns, period.end_ns, wait.commit_index)
 
     def _judge(self, node: str, period: Period, start_ns: int, end_ns: int, index: int) -> bool:
         """Return whether a wait for an index was within the limit. If not, record the finding."""
@@ -90,6 +90,6 @@ class CatchUps(Findings):
             f" {period.since}; the limit is {seconds(self._limit_ns)}"
         )
         anomaly = Anomaly("follower-behind", message, time_ns=start_ns + self._limit_ns)
-        cause = why_behind(self._history, node, period.present, start_ns, end_ns)
+        cause = partial(why_behind, self._history, node, period.present, start_ns, end_ns)
         self.add(timeliness, anomaly, cause, must_vote=[node])
         return False

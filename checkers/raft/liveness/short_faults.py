@@ -35,9 +35,11 @@ def advice_after(history: History, faults: Sequence[FaultWindow]) -> str | None:
     if longest is None or not _had_time_enough(history, longest):
         return None
     cause = why_no_write(history, longest.present, longest.start_ns, longest.end_ns)
+    if longest.end_ns - longest.start_ns > limit_ns(history):
+        return f"The nodes had more than catch_up_s: {cause.text}"
     return (
-        f"The nodes had time enough, and seem stuck: {cause.text}. To decide that, use --nemesis=raft-liveness,"
-        " which holds each fault for catch_up_s"
+        f"A node of this run needed less than half that time to stand or to lead, so they seem stuck: {cause.text}."
+        " To decide that, use --nemesis=raft-liveness, which holds each fault for catch_up_s"
     )
 
 
@@ -49,7 +51,7 @@ def _had_time_enough(history: History, outage: Period) -> bool:
     """Return whether an outage lasted twice as long as these nodes need to stand for election."""
     assert history.raft
     length_ns = outage.end_ns - outage.start_ns
-    # The first election of a run includes the start of the processes, so an election timeout is no longer.
+    # The first election of a run includes the start of the processes, so an election timeout is usually no longer.
     delays_ns = [
         _first_request_after(history.raft, since_ns, nodes)
         for since_ns, nodes in (

@@ -63,7 +63,16 @@ class Timeline(NamedTuple):
 def _signs_in_messages(recording: Recording) -> Iterator[Sign]:
     replication = Replication()
     for message, request in recording.messages:
+        receiver = message.receiver
+        earlier_reached = replication.reached[receiver]
         replication.add(message)
+        if (
+            reached := replication.reached[receiver]
+        ) > earlier_reached:  # An earlier reply of that node counts now.
+            yield Sign(
+                message.seen_ns, receiver, "follows", replication.term, reached, replication.commit_index
+            )
+
         act: Act
         term = term_of(message, request) or replication.term
         match message.body:
@@ -71,16 +80,18 @@ def _signs_in_messages(recording: Recording) -> Iterator[Sign]:
                 act = "stands"
             case AppendEntries():
                 act = "leads"
+            case AppendEntriesReply(term=own_term) | HeartbeatReply(term=own_term) if (
+                own_term > replication.term
+            ):
+                # The node has stood behind a cut, where its requests were not seen.
+                act = "stands"
+                term = own_term
             case (
                 AppendEntriesReply(success=True)
                 | HeartbeatReply()
                 | InstallSnapshotReply(success=True | None)
             ):
                 act = "follows"
-            case AppendEntriesReply(term=own_term) if own_term > replication.term:
-                # The node has stood behind a cut, where its requests were not seen.
-                act = "stands"
-                term = own_term
             case _:
                 continue
         node = message.sender

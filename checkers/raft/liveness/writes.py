@@ -18,13 +18,11 @@ _MAX_PAUSE_SHARE = 1 / 3
 class Wait(NamedTuple):
     """A time in which clients waited for any write to succeed.
 
-    first_op:  the index of the first invocation in it
     succeeded: whether a successful write ended it
     """
 
     start_ns: int
     end_ns: int
-    first_op: int
     succeeded: bool
 
     @property
@@ -37,6 +35,7 @@ class Writes:
 
     def __init__(self, history: History) -> None:
         self._attempts = write_attempts(history) if "system" in history.facts else _commands(history)
+        self._recording = history.raft
         self._asked_nodes = {attempt.node for attempt in self._attempts}
         self._max_pause_ns = _MAX_PAUSE_SHARE * limit_ns(history)
 
@@ -53,9 +52,6 @@ class Writes:
         waiting: list[WriteAttempt] = []
         tried_until_ns = 0
         for attempt in attempts:
-            # A client that picks its node by itself may succeed, although it was given an absent one.
-            if attempt.node in period.absent and not attempt.succeeded:
-                continue
             has_paused = attempt.invoked_ns > tried_until_ns + self._max_pause_ns
             if waiting and (has_paused or attempt.invoked_ns >= next_successes_ns[-1]):
                 yield self._wait(waiting, next_successes_ns[-1], period)
@@ -68,23 +64,36 @@ class Writes:
             yield self._wait(waiting, next_successes_ns[-1], period)
 
     def _wait(self, attempts: Sequence[WriteAttempt], success_ns: int, period: Period) -> Wait:
-        """Return the wait of these writes. It lasts only while clients ask every node, since any of them may lead."""
+        """Return the wait of these writes. It lasts only while clients ask each node that could have served them."""
         start_ns = attempts[0].invoked_ns
-        # {node, or None for the clients that find the leader by themselves: when the last write there ended}
-        last_ends_ns: dict[str | None, int] = {}
-        for attempt in attempts:
-            last_ends_ns[attempt.node] = max(last_ends_ns.get(attempt.node, 0), _ended_ns(attempt, period))
-        tried_until_ns = max(last_ends_ns.values())
+        tried_until_ns = max(_ended_ns(attempt, period) for attempt in attempts)
         succeeded = success_ns <= tried_until_ns and success_ns < period.end_ns
-
-        # Clients of a gateway name no voter at all.
-        must_ask_voters = not self._asked_nodes.isdisjoint([*period.present, *period.absent])
         end_ns = min(success_ns, tried_until_ns)
-        for node in period.present if must_ask_voters else ():
-            asked_until_ns = max(last_ends_ns.get(node, start_ns), last_ends_ns.get(None, start_ns))
+
+        for node, since_ns in self._possible_leaders(period, start_ns, end_ns):
+            # A write from before an election may hang at the old leader. One without a node finds the new leader.
+            ends_ns = [
+                _ended_ns(attempt, period)
+                for attempt in attempts
+                if attempt.node is None or (attempt.node == node and attempt.invoked_ns >= since_ns)
+            ]
+            asked_until_ns = max(ends_ns, default=since_ns)
             if asked_until_ns + self._max_pause_ns < end_ns:
                 end_ns = asked_until_ns
-        return Wait(start_ns, end_ns, attempts[0].op, succeeded)
+        return Wait(start_ns, end_ns, succeeded)
+
+    def _possible_leaders(self, period: Period, start_ns: int, end_ns: int) -> list[tuple[str, int]]:
+        """Return the present nodes that may have led at the end of a long wait, each with the time since when."""
+        has_gateway = self._asked_nodes.isdisjoint([*period.present, *period.absent])
+        if has_gateway or end_ns - start_ns <= self._max_pause_ns:
+            return []
+        if self._recording is None or self._recording.whole_until_ns < end_ns:
+            return [(node, start_ns) for node in period.present]
+
+        reigns = [reign for reign in self._recording.reigns.by_term() if reign.first.seen_ns < end_ns]
+        if not reigns or reigns[-1].leader not in period.present:
+            return []
+        return [(reigns[-1].leader, max(start_ns, reigns[-1].first.seen_ns))]
 
 
 def _ended_ns(attempt: WriteAttempt, period: Period) -> int:

@@ -16,6 +16,7 @@ T = TypeVar("T")
 # The first write after a fault may succeed before the leader has met the absent node, so a few must follow.
 _WRITES_IN_A_ROW = 4
 _RETRY_S = 0.1
+_TRIES_PER_LIMIT = 5
 _POLL_S = 0.03
 # So many clients fill a log. At a round trip of 50 ms they write about 150 entries a second.
 _WRITERS = 16
@@ -108,12 +109,17 @@ class LiveCluster:
         """Try to write at every present node until one write succeeds, or until `is_over`. Return whether one did."""
         succeeded = asyncio.get_running_loop().create_future()
 
+        async def try_once(node: str) -> None:
+            if await self._clients.retry_write(node) and not succeeded.done():
+                succeeded.set_result(None)
+
         async def keep_trying(node: str) -> None:
             if node != self.leader:
                 await asyncio.wait([succeeded], timeout=_RETRY_S)
             while not succeeded.done():
-                if await self._clients.retry_write(node) and not succeeded.done():
-                    succeeded.set_result(None)
+                # A write that was forwarded to an absent leader may hang for the client's whole timeout.
+                tasks.append(self._start(try_once(node)))
+                await asyncio.wait(tasks[-1:], timeout=self.limit.seconds / _TRIES_PER_LIMIT)
                 await asyncio.wait([succeeded], timeout=_RETRY_S)
 
         tasks = [self._start(keep_trying(node)) for node in self._entry_points()]

@@ -73,14 +73,21 @@ def _live_cluster(cluster: CanTestLiveness, step: Step) -> LiveCluster:
 
 async def _play(test: Scenario, raft: LiveCluster) -> NotReached | Stalled | None:
     """Make one attempt, and return what has ended it early, if anything."""
+    ending = None
     try:
         await raft.begin()
         await test.steer(raft)
-    except (NotReached, Stalled) as ending:
-        return ending
+    except (NotReached, Stalled) as error:
+        ending = error
     finally:
-        await raft.end()
-    return None
+        try:
+            await raft.end()
+        except Exception as error:
+            if not isinstance(ending, Stalled):
+                raise
+            # A node of a stuck cluster may never become ready. That must not cost the proof of the stall.
+            raft.shown.append(f"afterwards {error}")
+    return ending
 
 
 def _evidence(raft: LiveCluster, ending: NotReached | Stalled | None, facts: Facts) -> Evidence:

@@ -110,7 +110,11 @@ async def _interrupt_writers(raft: LiveCluster, take_majority: Callable[[], Awai
         await asyncio.sleep(_STRANDING_PAUSE_S)
     waiting = [writer for writer in writers if not writer.done()]
     await take_majority()
-    unanswered_count = (await asyncio.gather(*waiting)).count("info")
+    # A client that repeats its write at the next leader has waited too, although it succeeds in the end.
+    until_s = raft.now_s()
+    await asyncio.sleep(2 * _STRANDING_PAUSE_S)
+    unanswered_count = sum(not writer.done() or writer.result() == "info" for writer in waiting)
+    await asyncio.gather(*waiting)
     raft.require("writes wait at a leader that has lost its majority", unanswered_count >= _MIN_STRANDED)
     raft.shown.append(f"{unanswered_count} writes got no result from {leader}")
 
@@ -176,7 +180,9 @@ async def _return_after(raft: LiveCluster, absence_s: float) -> float:
     await _write_now_and_then(raft, absence_s)
     raft.shown.append(f"{absent[0]} was down for {absence_s:.0f} s")
     returned_s = raft.now_s()
-    await raft.swap(raft.minority(but=absent))
+    # A leader that is alone for a moment may step down, and so forget its backoff. So the node returns first.
+    await raft.faults.bring_back(absent)
+    await raft.go_on_without(raft.minority(but=absent), "down")
     return raft.now_s() - returned_s
 
 

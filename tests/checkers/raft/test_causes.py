@@ -26,7 +26,7 @@ WITH_LEADER = {
     "repair-restarts": "a → b  AppendEntries term=1 prev={+9}@1 [] commit=9" + REFUSED,
     "same-entries": "a → b  AppendEntries term=1 prev=1@1 [2@1] commit=1" + ACCEPTED,
     "slow-transfer": "a → b  AppendEntries term=1 prev={+0}@1 [{+1}@1] commit=900" + ACCEPTED,
-    "entries-withheld": "a → c  AppendEntries term=1 prev=9@1 [] commit=9\nc → a  append accepted, term=1\n"
+    "entries-withheld": "a → c  AppendEntries term=1 prev=8@1 [9@1] commit=9\nc → a  append accepted, term=1\n"
     "a → b  AppendEntries term=1 prev=1@1 [] commit=9" + ACCEPTED,
     "commit-stands": "a → b  AppendEntries term=1 prev={+0}@1 [{+1}@1] commit=1" + ACCEPTED,
     "no-own-entry": "a → b  AppendEntries term=2 prev=2@1 [] commit=1\nb → a  append accepted, term=2",

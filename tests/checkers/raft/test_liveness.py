@@ -158,3 +158,25 @@ def test_a_run_waits_as_much_longer_as_the_host_has_stalled(tmp_path, lag_s, ove
     while not is_over():
         now_s += 1
     assert now_s == over_s
+
+
+def test_clients_that_stay_with_a_dead_leader_show_a_stall_only_if_no_other_leads():
+    def scene():
+        return Scene().fault("kill", "a", 4, 30).writes(5, 25, "fail", "a")
+
+    assert outcome(of_writes(scene())) == "no-progress"
+    assert outcome(of_writes(scene().repeat(6, 7, ELECTION))) == "yes"
+
+
+@pytest.mark.parametrize(
+    ("was_sent", "refuses", "expected"),
+    [(True, False, "yes"), (False, False, "follower-behind"), (True, True, "follower-behind")],
+)
+def test_an_accepted_heartbeat_counts_only_if_the_other_messages_fit_it(was_sent, refuses, expected):
+    scene = Scene().fault("kill", "c", 4, 10).send(5, WITHOUT_C)
+    if was_sent:
+        scene.send(10.5, "a → c  AppendEntries term=1 prev=1@1 [2@1] commit=2")
+    text = "a → c  AppendEntries term=1 prev=2@1 [] commit=2\nc → a  append accepted, term=1"
+    if refuses:
+        text += "\na → c  AppendEntries term=1 prev=2@1 [3@1] commit=2\nc → a  append refused, term=1"
+    assert outcome(recovery(scene.repeat(11, 40, text).history())) == expected

@@ -23,8 +23,8 @@ from crosswind.checkers.raft.liveness.timeline import Sign
 # The first pattern that fits is the cause. One that can bring about the others comes before them.
 _OF_ONE_NODE = (
     silences.answers_nothing,
-    silences.ignores_leader,
     repairs.repeats_snapshot,
+    silences.ignores_leader,
     repairs.refuses_entries,
     silences.neglects_peer,
     repairs.gains_too_little,

@@ -13,17 +13,14 @@ def leads_in_vain(stall: Stall) -> Cause | None:
     """Tell whether a leader with a majority fails to append, to commit, or to answer."""
     leader = stall.leader
     accepted = [exchange for exchange in stall.appends if fields(exchange.reply).success]
-    followers = {exchange.reply.sender for exchange in accepted}
     requests = stall.sent(AppendEntries, leader)
-    if leader is None or not requests or len(followers) + 1 < stall.majority:
-        return None
 
     # The leader has had time for what a majority acknowledged in the first half.
     middle_ns = (stall.steady_ns + stall.end_ns) // 2
     early = [exchange for exchange in accepted if exchange.reply.seen_ns < middle_ns]
     best_by_follower = {exchange.reply.sender: exchange for exchange in sorted(early, key=_acknowledged)}
     best = sorted(best_by_follower.values(), key=_acknowledged, reverse=True)[: stall.majority - 1]
-    if len(best) + 1 < stall.majority:
+    if not requests or not best or len(best) + 1 < stall.majority:
         return None
     quorum = best[-1]
     index = _acknowledged(quorum)
@@ -39,6 +36,8 @@ def leads_in_vain(stall: Stall) -> Cause | None:
             return Cause("no-own-entry", f"{text}, and it appends no entry of its own term", messages, leader)
         return Cause("commit-stands", text, messages, leader)
     if any(fields(request).entries for request in requests):
+        if all(fields(request).leader_commit in (0, commit_index) for request in requests):
+            return None
         text = f"{leader} committed new entries, up to {commit_index}, but no client learned of a success"
         return Cause("not-answered", text, messages, leader)
     text = f"a majority followed {leader}, but it sent no new entry for {seconds(stall.end_ns - stall.steady_ns)}"

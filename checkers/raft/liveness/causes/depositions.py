@@ -59,7 +59,7 @@ def _explain(stall: Stall, leader: str, candidacy: Message) -> Cause:
         return Cause("late-heartbeats", text, [*requests[-1:], candidacy], leader)
     silence_ns = candidacy.seen_ns - heard[-1].seen_ns
     max_interval_ns = max((later.seen_ns - earlier.seen_ns for earlier, later in pairwise(heard)), default=0)
-    if silence_ns < max(_MIN_TIMEOUT_NS, max_interval_ns / 2):
+    if silence_ns < max(_MIN_TIMEOUT_NS, 0.7 * max_interval_ns):
         text = f"{node} stood for election only {silence_ns // _NS_PER_MS} ms after a request of the leader {leader}"
         return Cause("timer-not-reset", text, [*heard[-3:], candidacy])
     text = f"{node} stood for election after the leader {leader} had sent it nothing for {silence_ns // _NS_PER_MS} ms"

@@ -12,7 +12,6 @@ from crosswind.checkers.raft.liveness.causes.stall import (
     Exchange,
     Stall,
     fields,
-    is_bare_heartbeat,
 )
 from crosswind.checkers.raft.messages.reigns import last_index
 from crosswind.checkers.words import NS_PER_S, count
@@ -104,11 +103,12 @@ def gains_too_little(stall: Stall, node: str) -> Cause | None:
 
 
 def _exchanges_with(stall: Stall, follower: str) -> list[Exchange]:
+    """Return what a follower has answered, without the heartbeats that it has accepted."""
     return [
         exchange
         for exchange in stall.appends
         if exchange.reply.sender == follower
-        and not (is_bare_heartbeat(exchange.request) and fields(exchange.reply).success)
+        and (fields(exchange.request).entries or not fields(exchange.reply).success)
     ]
 
 

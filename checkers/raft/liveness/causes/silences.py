@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from crosswind._raft_messages import (
     AppendEntries,
-    AppendEntriesReply,
     HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
@@ -12,7 +11,7 @@ from crosswind._raft_messages import (
     Request,
 )
 from crosswind.checkers.raft.liveness.causes.cause import Cause
-from crosswind.checkers.raft.liveness.causes.stall import AGAIN_AND_AGAIN, Stall, is_bare_heartbeat
+from crosswind.checkers.raft.liveness.causes.stall import AGAIN_AND_AGAIN, Stall, fields, is_bare_heartbeat
 from crosswind.checkers.words import count, seconds
 
 
@@ -37,13 +36,16 @@ def answers_nothing(stall: Stall, node: str) -> Cause | None:
 
 
 def ignores_leader(stall: Stall, node: str) -> Cause | None:
-    """Find a node that still sends, but answers none of a leader's requests."""
+    """Find a node that still sends, but answers none of a leader's requests with data."""
     requests = [
         request
         for request in stall.sent(AppendEntries | InstallSnapshot, to=node)
-        if request.sender in stall.present and not is_bare_heartbeat(request)
+        if request.sender in stall.present
+        and (isinstance(request.body, InstallSnapshot) or fields(request).entries)
     ]
-    if len(requests) < AGAIN_AND_AGAIN or stall.sent(AppendEntriesReply | InstallSnapshotReply, node):
+    # A node may answer heartbeats, and still never get a batch that is too large.
+    has_answered = any(reply.sender == node and fields(request).entries for request, reply in stall.appends)
+    if len(requests) < AGAIN_AND_AGAIN or has_answered or stall.sent(InstallSnapshotReply, node):
         return None
     call = type(requests[-1].body).__name__
     text = f"{node} answered none of {count(len(requests), 'request')} of {call}, although it sent other messages"

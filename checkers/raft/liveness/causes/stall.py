@@ -88,7 +88,9 @@ class Stall:
         if self.sent(AppendEntries | InstallSnapshot, leader):
             return leader
         last_message = self.last(sender=leader)
-        return leader if last_message and last_message.body.term <= self.state.term else None
+        if last_message is None or isinstance(last_message.body, RequestVote):
+            return None
+        return leader if last_message.body.term <= self.state.term else None
 
     @cached_property
     def appends(self) -> list[Exchange]:
