@@ -24,6 +24,7 @@ ENTRIES: list[tuple[str, Any, Any]] = [
 ]
 # Faults that differ only in the arguments of their class are in its file.
 SHARED_FILES = {
+    "CatchUp": "catch_up",
     "LivenessTests": "player",
     "MembershipInPartition": "membership",
     "PacketNemesis": "packets",

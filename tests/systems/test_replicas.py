@@ -42,6 +42,8 @@ def run(tmp_path):
         try:
             plan = Plan(workload, (fault,), 1, system=str(system), network="proxies", **options)
         except PlanError as error:
+            if system != "etcd" and not fault.startswith("catch-up"):
+                raise
             lacking("etcd" if system == "etcd" else "disk", "etcd, or a disk that can lose power", error)
         return {verdict.checker: verdict for verdict in run_plan(plan, tmp_path / "runs").verdicts}
 
@@ -105,14 +107,14 @@ def test_a_store_without_snapshots_passes_and_is_told_how_to_get_one(run, tmp_pa
 
 def test_a_state_with_another_purpose_changes_no_verdict(run):
     role = Edit("store.py", 'return reply["applied"], reply["data"]', 'return "follower"')
-    verdicts = run([role, WITHOUT_RAFT], "none", time_limit_s=1)
+    verdicts = run([role, WITHOUT_RAFT], "none", time_limit_s=3)
     assert not_passed(verdicts) == []
     assert "replicas were not compared" in " ".join(verdicts["coverage"].warnings)
 
 
 def test_indices_that_are_never_equal_are_vacuous(run):
     apart = Edit("store.py", 'reply["applied"],', 'reply["applied"] * 10 + int(node.name[-1]),')
-    assert run([apart, WITHOUT_RAFT], "none", time_limit_s=1)["replicas"].valid is Validity.VACUOUS
+    assert run([apart, WITHOUT_RAFT], "none", time_limit_s=3)["replicas"].valid is Validity.VACUOUS
 
 
 def test_a_single_etcd_has_the_same_hash_after_a_restart(run):
