@@ -61,6 +61,8 @@ DISKS = "faults of disks"
 ALL_PAIRS = "pairs"
 # A bridge and a ring of majorities need so many nodes, and so do some bugs of elections.
 LARGE_CLUSTER = MIN_NODES
+# A scenario takes about this long at a pace of 1. With a higher guess, a hunt would stop beginning them too early.
+_SCENARIO_S = 4.0
 _WITHOUT = "left out by --without"
 _UNPROMISED = "the system's class has it in not_promised"
 
@@ -79,13 +81,20 @@ def plan_of(options: Options, mix: Mix, **more: Any) -> Plan:
     )
 
 
+def _expected_load_s(plan: Plan) -> float:
+    if plan.has_time_limit:
+        return plan.time_limit_s
+    is_scenario = all(declared(fault).is_scenario for fault in plan.faults().values())
+    return _SCENARIO_S * max(1.0, plan.pace) if is_scenario else plan.length_s
+
+
 def _mix_of_test(name: str, plan: Plan) -> Mix:
     return Mix(
         plan.workload,
         plan.nemeses,
         plan.nodes,
         plan.seed,
-        time_limit_s=plan.time_limit_s if plan.has_time_limit else plan.length_s,
+        time_limit_s=_expected_load_s(plan),
         rate=plan.rate,
         concurrency=plan.concurrency,
         back_to_back=plan.back_to_back,
