@@ -129,6 +129,11 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
         topic, sentence = _BASICS[fault]
         name = f"{usual_workload}-{fault}" if len(workloads) > 1 else fault
         yield _Draft(name, sentence, topic, usual_workload, (fault,), settings, is_basic=True)
+    if planner.declares_raft:
+        # These are short, and each may be the only one to show its bug. So they come before the other long tests.
+        for nemesis in (*EACH_SCENARIO, *EACH_LIVENESS_TEST):
+            (scenario,) = nemesis.scenarios
+            yield _Draft(scenario.name, scenario.summary, scenario.topic, workload, (nemesis.name,))
     if planner.declares_raft or planner.declares_state:
         promised_workloads = [name for name in data_workloads if name not in planner.not_promised]
         yield from _drafts_of_replicas(promised_workloads or [workload], has_state=planner.declares_state)
@@ -141,9 +146,6 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
         sentence = "Cut links among five nodes, where two are no majority."
         large = {**settings, "nodes": _LARGE_CLUSTER}
         yield _Draft("five-nodes", sentence, "elections", workload, ("partition",), large)
-    for nemesis in (*EACH_LIVENESS_TEST, *EACH_SCENARIO):
-        (scenario,) = nemesis.scenarios
-        yield _Draft(scenario.name, scenario.summary, scenario.topic, workload, (nemesis.name,))
 
 
 def _drafts_of_replicas(workloads: Sequence[str], *, has_state: bool) -> Iterator[_Draft]:

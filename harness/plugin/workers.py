@@ -16,7 +16,7 @@ from crosswind.harness.planning.default_tests import DefaultTest
 
 # A test mostly waits for the nodes' timers, so several share a core, and more if those timers are slow. With too many,
 # heartbeats come late, and scenarios miss their steps (benchmarks/scenarios).
-_WORKERS_PER_CORE = 2.4
+_WORKERS_PER_CORE = 2.0
 # A worker with its supervisor and three small nodes needs about this much memory.
 _WORKER_BYTES = 280_000_000
 _MAX_BYTES = 4_000_000_000
@@ -60,7 +60,8 @@ def _clusters_that_fit(test: DefaultTest, cores: float, free_bytes: float) -> in
         return min(round(_COMPOSE_WORKERS_PER_CORE * cores), int(usable_bytes / _COMPOSE_WORKER_BYTES))
     if test.plan.ssh or not system.description.is_local:
         return 1  # All tests would share the same machines.
-    by_cores = round(_WORKERS_PER_CORE * cores * math.sqrt(system.pace))
+    # Slow timers save less than their share of CPU, because starts, clients and verdicts cost the same.
+    by_cores = round(_WORKERS_PER_CORE * cores * math.cbrt(system.pace))
     return min(by_cores, int(usable_bytes / _WORKER_BYTES))
 
 
