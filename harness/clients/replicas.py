@@ -93,7 +93,7 @@ class Replicas:
             compared.update(await self._compare_once())
             return compared >= self._running_replicas()
 
-        await until(is_done, within_s, _POLL_S, what="the replicas to reach the same index")
+        _: bool = await until(is_done, within_s, _POLL_S, what="the replicas to reach the same index")
         return compared
 
     @contextlib.contextmanager

@@ -106,7 +106,7 @@ class Interruption:
 
         within_s = self._cluster.leader_deadline_s
         await self._follower.restore()
-        await until(has_begun, within_s, POLL_S, what=f"{self._node} to catch up")
+        _: bool = await until(has_begun, within_s, POLL_S, what=f"{self._node} to catch up")
         await self._replicas.compare(within_s)
 
     async def _strike(self, harm: str) -> bool:
