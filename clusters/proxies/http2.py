@@ -34,7 +34,7 @@ class Frame(NamedTuple):
     """An HTTP/2 frame. `size_bytes` includes the frame header."""
 
     kind: int
-    ends_headers: bool
+    flags: int
     stream: int
     size_bytes: int
 
@@ -118,7 +118,9 @@ class Frames:
 
     def _note(self, frame: Frame) -> None:
         if frame.kind in (HEADERS, CONTINUATION):
-            self._seen = _HeadersState(max(self._seen.highest_stream, frame.stream), not frame.ends_headers)
+            self._seen = _HeadersState(
+                max(self._seen.highest_stream, frame.stream), not frame.flags & END_HEADERS
+            )
             if self._admitted:
                 self._passed = self._seen
 
@@ -130,16 +132,16 @@ class Frames:
         if not self._has_begun and not self._is_opaque:
             self._is_opaque = not self._could_begin(data[position:])
         if self._is_opaque:
-            return Frame(OPAQUE, False, 0, len(data) - position)
+            return Frame(OPAQUE, 0, 0, len(data) - position)
         if not self._has_begun and self._is_client:
             if len(data) - position < len(CLIENT_PREFACE):
                 return None
             self._has_begun = True
-            return Frame(PREFACE, False, 0, len(CLIENT_PREFACE))
+            return Frame(PREFACE, 0, 0, len(CLIENT_PREFACE))
         header = data[position : position + HEADER_BYTES]
         if len(header) < HEADER_BYTES:
             return None
-        frame = _outline(header)
+        frame = parse(header)
         self._is_opaque = frame.kind == OPAQUE
         # A control frame may overtake held frames, so it is passed on only when it is complete.
         if frame.kind in _WHOLE and len(data) - position < frame.size_bytes:
@@ -184,15 +186,14 @@ def content_of(frame: hyperframe.frame.Frame, payload: bytes | bytearray) -> byt
     return frame.data
 
 
-def _outline(header: bytes) -> Frame:
+def parse(header: bytes) -> Frame:
     """Return what a link must know of a frame. An invalid header passes like a message, for its receiver to refuse."""
     try:
         frame, payload_bytes = parse_header(header)
     except ValueError:
-        return Frame(OPAQUE, False, 0, HEADER_BYTES)
-    return Frame(
-        frame.type or DATA, "END_HEADERS" in frame.flags, frame.stream_id, HEADER_BYTES + payload_bytes
-    )
+        return Frame(OPAQUE, 0, 0, HEADER_BYTES)
+    flags = sum(flag.bit for flag in frame.defined_flags if flag.name in frame.flags)
+    return Frame(frame.type or DATA, flags, frame.stream_id, HEADER_BYTES + payload_bytes)
 
 
 def build(kind: int, payload: bytes = b"", *, flags: int = 0, stream: int = 0) -> bytes:
