@@ -21,6 +21,7 @@ class Least:
     """A minimal system class. It has none of the optional methods that some faults need."""
 
     faults = dict.fromkeys(FAULTS)  # The commands that inject faults into a system that is already running.
+    round_trip_ms = 0  # Any class can run the fault `cloud`, but only one with clouds lists it.
 
 
 class Led(Least):

@@ -46,6 +46,7 @@ PAUSE = Scene("set", "pause", "all", nodes=1)
 PAUSE_QUEUE = Scene("queue", "pause", "all", nodes=1)
 KILL_ALL = Scene("set", "kill", "all", KILLED)
 KILL_ONE = Scene("set", "kill", "one", KILLED)
+CLOUD = Scene("set", "cloud", "one", KILLED)
 STOP = Scene("set", "stop", "one")
 CLOCK = Scene("register", "clock", "jump-one", FIRST | {"share": 0, "jump_ms": 60_000}, needs="clock")
 POWER_OFF = Scene("set", "power-off", "all", FIRST | {"torn": False}, nodes=1, needs="disk")
@@ -98,6 +99,7 @@ BROKEN = [
     (PAUSE_QUEUE, stores.Queue, stores.NoRedelivery, LOST),
     (KILL_ALL, stores.Daemon, stores.DaemonWithoutLog, LOST),
     (KILL_ONE, stores.Quorum, stores.StuckAfterRestart, STUCK),
+    (CLOUD, stores.Quorum, stores.StuckAfterRestart, STUCK),
     (CLOCK, stores.Daemon, stores.DaemonByWallClock, STALE),
     (POWER_OFF, stores.Setsid, stores.SetsidWithoutSync, LOST),
     (DISK, stores.Shards, stores.IgnoresDiskErrors, LOST),
