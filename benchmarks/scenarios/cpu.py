@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import os
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Generator
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
@@ -94,22 +96,22 @@ def _start(checkout: Path, store: Path, program: str, *arguments: str) -> psutil
     )
 
 
-def further_runs(checkout: Path, store: Path, nemesis: str, count: int) -> list[Cost]:
+def further_runs(checkout: Path, store: Path, nemesis: str) -> Generator[Cost, None, None]:
     worker = _start(checkout, store, _WORKER, nemesis)
     try:
         measure(worker)  # The first run also pays for the imports.
-        return [measure(worker) for _ in range(count)]
+        while True:
+            yield measure(worker)
     finally:
         with contextlib.suppress(psutil.NoSuchProcess):
             worker.kill()
         worker.wait()
 
 
-def whole_commands(checkout: Path, store: Path, nemesis: str, count: int) -> list[Cost]:
+def whole_commands(checkout: Path, store: Path, nemesis: str) -> Generator[Cost, None, None]:
     arguments = ["run", "--system=minikv.py", f"--nemesis={nemesis}"]
-    return [
-        measure(_start(checkout, store, _COMMAND, *arguments, f"--seed={seed + 1}")) for seed in range(count)
-    ]
+    for seed in itertools.count(1):
+        yield measure(_start(checkout, store, _COMMAND, *arguments, f"--seed={seed}"))
 
 
 def _print_row(title: str, costs: list[Cost]) -> None:
@@ -135,17 +137,28 @@ def main() -> None:
         parser.error(f"--against={flags.against}: expected the root of a checkout of Crosswind")
     costs_of = whole_commands if flags.command else further_runs
 
+    checkouts = {"this one": _CHECKOUT}
+    if flags.against:
+        checkouts["the other"] = flags.against
+    costs: dict[str, list[Cost]] = {title: [] for title in checkouts}
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        store = build(Path(folder, "store"), []).parent
+        runs = {
+            title: stack.enter_context(contextlib.closing(costs_of(checkout, store, flags.nemesis)))
+            for title, checkout in checkouts.items()
+        }
+        # The checkouts take turns, so that a change in the machine's load hits both alike.
+        for _ in range(flags.runs):
+            for title in checkouts:
+                costs[title].append(next(runs[title]))
+
     headings = ["checkout", *_OURS, "all ours", "nodes", "wall time", "memory"]
     print(f"| {' | '.join(headings)} |\n{'|---' * len(headings)}|")
-    with tempfile.TemporaryDirectory() as folder:
-        store = build(Path(folder, "store"), []).parent
-        costs = costs_of(_CHECKOUT, store, flags.nemesis, flags.runs)
-        _print_row("this one", costs)
-        if flags.against:
-            other_costs = costs_of(flags.against, store, flags.nemesis, flags.runs)
-            _print_row(str(flags.against), other_costs)
-            ratio = median(cost.ours_s for cost in costs) / median(cost.ours_s for cost in other_costs)
-            print(f"\nratio: {ratio:.2f}")
+    for title in checkouts:
+        _print_row(title, costs[title])
+    if flags.against:
+        ratios = [this.ours_s / other.ours_s for this, other in zip(*costs.values(), strict=True)]
+        print(f"\nratio: {median(ratios):.2f} in the median, from {min(ratios):.2f} to {max(ratios):.2f}")
 
 
 if __name__ == "__main__":
