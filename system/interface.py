@@ -256,7 +256,8 @@ class System:
     timeout_s: float | None
     """The time limit of an operation, and of `Client(…)` before it. Default: 2."""
     catch_up_s: float | None
-    """How long nodes may take to recover after the faults. Default: 15, or five times `failover_s` if that is more."""
+    """How long nodes may take to recover after the faults, and how long a Raft may stall.
+    Default: 15, or five times `failover_s` if that is more."""
     failed: type[BaseException] | str | Collection[type[BaseException] | str]
     """Exceptions, or their names, that mean that an operation did not happen and never will."""
     uncertain: type[BaseException] | str | Collection[type[BaseException] | str]
