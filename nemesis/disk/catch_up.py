@@ -132,7 +132,7 @@ class CatchUp(ReplicaFault):
             return
 
         writes = survey.wanted_writes * (1 + turns[moment] % ATTEMPTS)
-        if survey.lacks_snapshot and not survey.rare_points():
+        if survey.is_plain_append(moment):
             writes = FEW_WRITES
         writes = int(step.options["writes"]) or writes
         interruption.facts["chosen"] = {"point": moment.point, "nth": moment.nth, "writes": writes}
@@ -151,7 +151,7 @@ class CatchUp(ReplicaFault):
             # Fewer writes make each step cheaper, but only the messages can show that they are enough.
             if "raft" in cluster.capabilities:
                 await interruption.survey_catching_up(survey, MANY_WRITES // GROWTH)
-            if not survey.snapshot_sent:
+            if not survey.snapshot_sent and survey.missed_writes >= survey.wanted_writes:
                 await interruption.survey_catching_up(survey, MANY_WRITES)
             progress.survey = survey
         elif survey.lacks_snapshot and survey.missed_writes >= survey.wanted_writes and not self.is_once:

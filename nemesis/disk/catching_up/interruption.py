@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import Counter
 
 from crosswind._polling import until
@@ -73,8 +74,9 @@ class Interruption:
         follower = self._follower
         await self._fall_behind(writes)
         within_s = self._cluster.leader_deadline_s + 2 * survey.took_s
-        # Without the load, each disk call belongs to the start or to the catching up.
-        with self._replicas.resting():
+        # Without the load, each disk call belongs to the start or to the catching up. But a node may append
+        # all that it has missed with the calls of its start, so only the load makes sure of a further append.
+        with contextlib.nullcontext() if survey.is_plain_append(moment) else self._replicas.resting():
             if moment == IN_TRANSIT:
                 is_hit = await follower.start_with_broken_transfer(within_s)
             else:

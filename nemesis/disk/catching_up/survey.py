@@ -70,7 +70,12 @@ class Survey:
         for point, calls in (self.catching_up - self.at_start).items():
             repeats = min(calls, MAX_REPEATS) if point in rare_points else 1
             moments += [Moment(point, self.at_start[point] + 1 + repeat) for repeat in range(repeats)]
-        return sorted(moments)
+        # Without a snapshot from the leader, a rare call is the node's own work, which may not come again.
+        return sorted(filter(self.is_plain_append, moments)) or sorted(moments)
+
+    def is_plain_append(self, moment: Moment) -> bool:
+        """Return whether this is a routine call of a follower that catches up from the log."""
+        return self.lacks_snapshot and moment.point not in self.rare_points()
 
     def priority(self, moment: Moment) -> tuple[bool, bool, bool]:
         """Return a key that sorts unique calls first, then rare ones, and among equals those that change a name."""

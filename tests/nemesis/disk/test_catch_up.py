@@ -37,6 +37,12 @@ def test_routine_calls_suggest_no_snapshot():
     assert survey({LOCK: 1, LOG: 9}).lacks_snapshot
 
 
+def test_a_follower_that_got_no_snapshot_is_not_expected_to_take_its_own_again():
+    found = survey({LOG: 9, SAVE: 1})
+    found.snapshot_sent = False
+    assert found.moments() == [Moment(LOG, 2)]
+
+
 def judged(*other_faults, **evidence):
     usual = {
         "missed_writes": 100,
