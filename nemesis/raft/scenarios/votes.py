@@ -184,10 +184,19 @@ async def _ask_until_one_wins(raft: RaftCluster, rivals: tuple[str, str], voter:
     def is_in_term(request: Sent) -> bool:
         return request.term == term
 
-    for _ in range(MAX_ELECTIONS):
+    async def have_both_asked() -> bool:
+        for node in rivals:
+            if not await raft.watch_for("vote", sender=node, to=voter, where=is_in_term, moments=_CLOSE_RACE):
+                return False
+        return True
+
+    for election in range(MAX_ELECTIONS):
         latest = await raft.expect(step, "vote", sender=rivals, where=has_rival)
         term = latest.term
         await raft.resume(voter)
+        # A rival that has never called the voter could not connect during its pause.
+        if election == 0 and not await have_both_asked():
+            continue
         requests = [
             await raft.expect(step, "vote", sender=node, to=voter, where=is_in_term) for node in rivals
         ]
