@@ -109,7 +109,7 @@ def test_a_correct_system_passes_and_leaves_a_whole_record(project: Project) -> 
 
     results = json.loads((project.latest / "results.json").read_text())
     assert {verdict["checker"]: verdict["valid"] for verdict in results["verdicts"]} == dict.fromkeys(
-        [*RUN_CHECKERS, *WORKLOADS["append"].checkers, "quorum"], "yes"
+        [*RUN_CHECKERS, *WORKLOADS["append"].checkers, "quorum", "availability"], "yes"
     )
     for name in ("run.json", "history.jsonl", "columns", "observations.jsonl", "report.html"):
         assert (project.latest / name).exists(), name

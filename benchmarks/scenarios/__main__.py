@@ -11,6 +11,7 @@ slow          the same, with timers five times as slow
 containers    the same, on its Compose file with three clouds
 hashicorp     benchmarks/raft_store
 bugs          each bug of bugs.py, with -x
+liveness      each bug of liveness_bugs.py, with -x
 black-box     each safety bug of the orchestrator as a user's class, with -x, and then its correct code
 
 Other flags go to pytest; write them as one word, such as -n4. The runs and the screens are kept in build/scenarios.
@@ -33,10 +34,11 @@ from benchmarks.raft_store import recorded
 from benchmarks.raft_store.__main__ import build as build_hashicorp
 from benchmarks.scenarios.bugs import BUGS, SLOW_TIMERS, Edit, build
 from benchmarks.scenarios.command import Measurement, measure
+from benchmarks.scenarios.liveness_bugs import LIVENESS_BUGS
 
 FOLDER = BUILD / "scenarios"
 USUAL_PARTS = ("orchestrator", "mended", "slow", "bugs")
-PARTS = (*USUAL_PARTS, "containers", "hashicorp", "black-box")
+PARTS = (*USUAL_PARTS, "liveness", "containers", "hashicorp", "black-box")
 
 
 @dataclass(frozen=True)
@@ -68,6 +70,10 @@ def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
             for bug in BUGS:
                 if bug.scenario in only or not only:
                     yield Case(bug.scenario, _store(bug.scenario, [*bug.twin, *bug.edits]), has_bug=True)
+        case "liveness":
+            for stall in LIVENESS_BUGS:
+                if stall.name in only or not only:
+                    yield Case(stall.name, _store(stall.name, [*stall.twin, *stall.edits]), has_bug=True)
         case "black-box":
             for name in (*SAFETY_BUGS, CORRECT):
                 if name in only or not only:
@@ -98,7 +104,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--only", type=lambda text: text.split(","), default=[], metavar="BUGS")
     options, pytest_flags = parser.parse_known_args()
-    bug_names = [*(bug.scenario for bug in BUGS), *SAFETY_BUGS, CORRECT]
+    bug_names = [*(bug.scenario for bug in BUGS), *(bug.name for bug in LIVENESS_BUGS), *SAFETY_BUGS, CORRECT]
     for given, known in ((options.parts, PARTS), (options.only, bug_names)):
         if unknown := set(given) - set(known):
             parser.error(f"{', '.join(unknown)}: expected some of {', '.join(known)}")
