@@ -68,11 +68,13 @@ def _clusters_that_fit(test: DefaultTest, cores: float, free_bytes: float) -> in
 class InOrder(LoadScheduling):  # type: ignore[misc]
     """Deals the tests out one by one, so that they begin in their order, and few wait behind a long one."""
 
+    collection: list[str] | None
+
     def schedule(self) -> None:
-        if self.collection is None:  # type: ignore[has-type]
+        if self.collection is None:
             if not self._check_nodes_have_same_collection():
                 return
-            self.collection = next(iter(self.node2collection.values()))
+            self.collection = list(next(iter(self.node2collection.values())))
             self.pending[:] = range(len(self.collection))
             for node in self.nodes:
                 self._send_tests(node, 1)
