@@ -158,9 +158,7 @@ def test_pytest_says_if_it_tests_the_orchestrator_beside_a_class(pytester):
 @pytest.mark.slow
 def test_a_cluster_that_does_not_start_is_reported_once(pytester):
     pytester.makepyfile(store=CLASS)
-    done = pytester.runpytest_subprocess(
-        "-m", "nemesis", "--system=store.py", "-n", "auto", "--maxprocesses=2"
-    )
+    done = pytester.runpytest_subprocess("-m", "nemesis", "--system=store.py", "-n2")
     assert done.parseoutcomes()["failed"] == 1
     done.stdout.fnmatch_lines(["elections    ERROR    no-fault: *", "* tests did not run."])
 
