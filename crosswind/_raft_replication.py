@@ -23,7 +23,7 @@ _PROBATION_NS = 2 * 10**9
 
 
 class _Claim(NamedTuple):
-    index: int
+    last_index: int
     since_ns: int
 
 
@@ -94,7 +94,7 @@ class Replication:
         claim = self._on_probation.get(message.receiver)
         if claim and message.seen_ns - claim.since_ns >= _PROBATION_NS:
             del self._on_probation[message.receiver]
-            self._note_acknowledged(message.receiver, claim.index)
+            self._note_acknowledged(message.receiver, claim.last_index)
 
     def _note_reply(self, message: Message, reply: AppendEntriesReply) -> None:
         previous_index, entry_count = self._open_calls.pop((message.connection, message.call), (0, 0))

@@ -37,6 +37,11 @@ from benchmarks.scenarios.command import Measurement, measure
 from benchmarks.scenarios.liveness_bugs import LIVENESS_BUGS
 
 FOLDER = BUILD / "scenarios"
+# {part: {bug: the edits that plant it}}
+PLANTED = {
+    "bugs": {bug.scenario: [*bug.twin, *bug.edits] for bug in BUGS},
+    "liveness": {bug.name: [*bug.twin, *bug.edits] for bug in LIVENESS_BUGS},
+}
 USUAL_PARTS = ("orchestrator", "mended", "slow", "bugs")
 PARTS = (*USUAL_PARTS, "liveness", "containers", "hashicorp", "black-box")
 
@@ -66,14 +71,10 @@ def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
         case "hashicorp":
             build_hashicorp()
             yield Case(part, [f"--system={recorded.__file__}"], env={"PYTHONPATH": str(BUILD.parent)})
-        case "bugs":
-            for bug in BUGS:
-                if bug.scenario in only or not only:
-                    yield Case(bug.scenario, _store(bug.scenario, [*bug.twin, *bug.edits]), has_bug=True)
-        case "liveness":
-            for stall in LIVENESS_BUGS:
-                if stall.name in only or not only:
-                    yield Case(stall.name, _store(stall.name, [*stall.twin, *stall.edits]), has_bug=True)
+        case "bugs" | "liveness":
+            for name, edits in PLANTED[part].items():
+                if name in only or not only:
+                    yield Case(name, _store(name, edits), has_bug=True)
         case "black-box":
             for name in (*SAFETY_BUGS, CORRECT):
                 if name in only or not only:
@@ -104,7 +105,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--only", type=lambda text: text.split(","), default=[], metavar="BUGS")
     options, pytest_flags = parser.parse_known_args()
-    bug_names = [*(bug.scenario for bug in BUGS), *(bug.name for bug in LIVENESS_BUGS), *SAFETY_BUGS, CORRECT]
+    bug_names = [*PLANTED["bugs"], *PLANTED["liveness"], *SAFETY_BUGS, CORRECT]
     for given, known in ((options.parts, PARTS), (options.only, bug_names)):
         if unknown := set(given) - set(known):
             parser.error(f"{', '.join(unknown)}: expected some of {', '.join(known)}")

@@ -26,6 +26,7 @@ BOUND_NS = 5 * NS_PER_S
 STOPPED = ("T", "frozen")
 # A stall under a partial partition is reported once it has lasted this many failovers.
 _REPORTED_FAILOVERS = 2
+_MAX_CLIENT_LAG_SHARE = 0.2
 
 
 def availability(history: History, *, tests_outages: bool = True) -> Verdict:
@@ -149,6 +150,9 @@ class Stalls(Findings):
             )
             return
 
+        # The clients run in the harness. While that stands still, their writes time out at any system.
+        if history.facts.get("loop_lag_ns", 0) > _MAX_CLIENT_LAG_SHARE * bound_ns:
+            timeliness = Met.HOST_TOO_SLOW
         is_final = period.end_ns == history.facts["phases"]["end"] and history.facts.get("recovered") is False
         anomaly = Anomaly("no-recovery" if is_final else "no-progress", message, time_ns=wait.start_ns)
         self.add(

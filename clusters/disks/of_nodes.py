@@ -311,7 +311,12 @@ class HasDisks(ABC):
             await self.pause(other_nodes)
         await self._before_power_off(nodes)
         await self.disks.off(other_nodes)
-        killed = await self.kill(nodes, lose_unsynced=False)
+        try:
+            killed = await self.kill(nodes, lose_unsynced=False)
+        except ClusterError:
+            # The heal starts the nodes again, and they would be blamed for the errors of a disk that is still off.
+            await self.disks.on(nodes, torn)
+            raise
         lost = await self.disks.on(nodes, torn)
         return {name: killed[name] | lost[name] for name in nodes}
 

@@ -370,7 +370,9 @@ class UserSystem(System[Described]):
             if "elections" in NEMESES[name].needs and not self.description.has_leaders:
                 condition = " without the method `leads`"
             elif "state" in NEMESES[name].needs and not self.declares_state:
-                condition = " without the method `state`"
+                raise PlanError.about(
+                    f"--nemesis={name} --system={self.word}", "not supported without the method `state`"
+                )
             elif name in self._nemeses_on(HOSTS):
                 condition = " without --network=hosts"
             else:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import cycle
+from itertools import chain, cycle, zip_longest
 from typing import Any
 
-from crosswind.harness.defaults import NODES, RATE
+from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.plan import Plan, Planner, subject
 from crosswind.harness.planning.shapes import applicable
@@ -21,6 +21,8 @@ from crosswind.nemesis.raft.scenario import Topic
 NO_FAULT = "no-fault"
 _NO_FAULT_S = 3.0
 _LARGE_CLUSTER = 5
+# A Raft's messages show most bugs without many operations, and each operation costs CPU that another test could use.
+_RAFT_RATE = 30.0
 # Above this pace, a run of random faults is long. It then gets fewer operations a second, so that it costs the same
 # CPU, and it ends at its first violation. At a lower rate than this, a short fault may meet no operation.
 _SLOW_PACE = 2.0
@@ -123,7 +125,7 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
 
     if planner.declares_raft:
         sentence = "Elect a leader and serve clients, without any fault."
-        short = {"time_limit_s": _NO_FAULT_S}
+        short = {"time_limit_s": _NO_FAULT_S, "rate": _RAFT_RATE}
         yield _Draft(NO_FAULT, sentence, "elections", workload, ("none",), short, is_basic=True)
     for usual_workload, (fault,) in usual_runs:
         topic, sentence = _BASICS[fault]
@@ -131,7 +133,8 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
         yield _Draft(name, sentence, topic, usual_workload, (fault,), settings, is_basic=True)
     if planner.declares_raft:
         # These are short, and each may be the only one to show its bug. So they come before the other long tests.
-        for nemesis in (*EACH_SCENARIO, *EACH_LIVENESS_TEST):
+        # The two kinds take turns, since each begins with those that show the most.
+        for nemesis in filter(None, chain(*zip_longest(EACH_LIVENESS_TEST, EACH_SCENARIO))):
             (scenario,) = nemesis.scenarios
             yield _Draft(scenario.name, scenario.summary, scenario.topic, workload, (nemesis.name,))
     if planner.declares_raft or planner.declares_state:
@@ -151,7 +154,7 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
 def _drafts_of_replicas(workloads: Sequence[str], *, has_state: bool) -> Iterator[_Draft]:
     """Yield the tests of the code around Raft. They use several workloads, since each fills another part of a state."""
     for (fault, sentence), workload in zip(_CATCH_UPS.items(), cycle(workloads)):
-        yield _Draft(fault, sentence, "snapshots", workload, (fault,))
+        yield _Draft(fault, sentence, "snapshots", workload, (fault,), {"rate": _RAFT_RATE})
 
     # Without `state`, one test is enough to say what the class lacks.
     compared_workloads = workloads if has_state else workloads[:1]
@@ -162,9 +165,11 @@ def _drafts_of_replicas(workloads: Sequence[str], *, has_state: bool) -> Iterato
 
 
 def _settings_of_random_faults(planner: Planner) -> dict[str, Any]:
-    if not planner.declares_raft or planner.pace <= _SLOW_PACE:
+    if not planner.declares_raft:
         return {}
-    return {"rate": max(_MIN_RATE, RATE * _SLOW_PACE // planner.pace), "fail_fast": True}
+    if planner.pace <= _SLOW_PACE:
+        return {"rate": _RAFT_RATE}
+    return {"rate": max(_MIN_RATE, _RAFT_RATE * _SLOW_PACE // planner.pace), "fail_fast": True}
 
 
 class _NotPromised(PlanError):

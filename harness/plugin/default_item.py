@@ -13,6 +13,7 @@ import pytest
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.blame import internal_errors_named
 from crosswind.harness.planning.default_tests import NO_FAULT, DefaultTest, LeftOut
+from crosswind.harness.plugin.admission import admitted
 from crosswind.harness.plugin.items import Item, RunItem
 from crosswind.harness.run import Result
 from crosswind.reports import words
@@ -43,10 +44,20 @@ class DefaultItem(RunItem):
 
     def run(self, runs: Path) -> Result:
         __tracebackhide__ = True
+        self._skip_if_stopped()
+        if self._test.name == NO_FAULT:  # The other tests rely on it, so it waits for none of them.
+            return self._run_until_decided(runs)
+        with admitted(self._stopped.parent):
+            self._skip_if_stopped()
+            return self._run_until_decided(runs)
+
+    def _skip_if_stopped(self) -> None:
         if self._stopped.exists():
             pytest.skip("pytest stops after a failure")
         self._skip_without_basis()
 
+    def _run_until_decided(self, runs: Path) -> Result:
+        __tracebackhide__ = True
         for _ in range(MAX_RUNS):
             result = self._run_as_basis(runs) if self._test.name == NO_FAULT else self._run_on_basis(runs)
             with internal_errors_named():

@@ -14,9 +14,9 @@ from crosswind.clusters.machine.usage import Reading, read_machine
 from crosswind.harness.adapters.system import UserSystem
 from crosswind.harness.planning.default_tests import DefaultTest
 
-# A test mostly waits for the nodes' timers, so several share a core, and more if those timers are slow. With too many,
-# heartbeats come late, and scenarios miss their steps (benchmarks/scenarios).
-_WORKERS_PER_CORE = 2.0
+# A test mostly waits for the nodes' timers, so several share a core, and more if those timers are slow. Further workers
+# would only wait for their admission (admission.py), and each costs its start.
+_WORKERS_PER_CORE = 2.5
 # A worker with its supervisor and three small nodes needs about this much memory.
 _WORKER_BYTES = 280_000_000
 _MAX_BYTES = 4_000_000_000

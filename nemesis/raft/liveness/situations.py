@@ -11,8 +11,8 @@ from crosswind.nemesis.raft.scenario import RuledOut, Scenario
 
 # A repair that gains one entry in 50 ms needs twice the usual limit for so many. More cost CPU in every test.
 _FAR = 600
-# Many systems take a snapshot after 1,000 entries.
-_PAST_A_SNAPSHOT = 1100
+# Many systems take a snapshot after 1,000 entries. Together with a first, smaller attempt, these go past that.
+_PAST_A_SNAPSHOT = 800
 # More than the usual window or queue for one peer holds.
 _FULL_QUEUE = 280
 # Each of these clients blocks a thread of the leader. Many more would exhaust the pool of a correct server.
@@ -123,17 +123,23 @@ async def needs_snapshot(raft: LiveCluster) -> None:
     """Let a follower need a snapshot twice, and then let it lead."""
     behind = raft.minority()
     node = behind[0]
-    earlier_count = raft.replication.snapshots[node]
-    for _ in range(2):
+    snapshots = raft.replication.snapshots
+
+    async def needs_one_after(count: int) -> bool:
+        earlier_count = snapshots[node]
         await raft.go_on_without(behind, "down")
-        missed_count = await raft.write_many(_PAST_A_SNAPSHOT)
+        missed_counts.append(await raft.write_many(count))
         await raft.swap(raft.minority(but=behind))
         await raft.reunite()
-        if raft.replication.snapshots[node] == earlier_count:
-            raise RuledOut(
-                f"a follower that had missed {missed_count:,} writes caught up without a snapshot; to test snapshots,"
-                " let the nodes shorten their logs after about 100 entries"
-            )
+        return snapshots[node] > earlier_count
+
+    missed_counts: list[int] = []
+    if not (await needs_one_after(_FULL_QUEUE) or await needs_one_after(_PAST_A_SNAPSHOT)):
+        raise RuledOut(
+            f"a follower that had missed {max(missed_counts):,} writes caught up without a snapshot; to test"
+            " snapshots, let the nodes shorten their logs after about 100 entries"
+        )
+    await needs_one_after(sum(missed_counts))
     raft.shown.append(f"{node} got a snapshot, and the majority needed it")
     await raft.make_lead(node)
 

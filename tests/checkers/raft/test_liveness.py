@@ -180,3 +180,10 @@ def test_an_accepted_heartbeat_counts_only_if_the_other_messages_fit_it(was_sent
     if refuses:
         text += "\na → c  AppendEntries term=1 prev=2@1 [3@1] commit=2\nc → a  append refused, term=1"
     assert outcome(recovery(scene.repeat(11, 40, text).history())) == expected
+
+
+@pytest.mark.parametrize(("lag_s", "expected"), [(1, "no-progress"), (5, "unknown")])
+def test_a_stall_of_the_clients_is_not_blamed_on_the_system(lag_s, expected):
+    scene = stuck()
+    scene.facts["loop_lag_ns"] = lag_s * NS
+    assert outcome(of_writes(scene)) == expected
