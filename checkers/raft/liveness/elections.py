@@ -20,9 +20,9 @@ from crosswind.checkers.words import count, seconds
 # So many elections within the limit are too many. One or two may be a handover to a preferred node, or an accident.
 REPEATED = 3
 # The host may have caused an election if it stalled for this share of the candidate's wait. Only longer stalls count,
-# since many short ones delay no heartbeat by much.
+# since many short ones delay no heartbeat by much. The supervisor records each of its stalls as at least 25 ms.
 _STALLED_SHARE = 0.2
-_MIN_STALL_NS = 20_000_000
+_MIN_STALL_NS = 40_000_000
 # A candidate that the host has held up may answer a heartbeat and stand at once, so its wait is taken as at least this.
 # A wait for a CPU is recorded up to as much later.
 _MIN_WAIT_NS = 300_000_000
