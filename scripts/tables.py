@@ -15,12 +15,31 @@ import crosswind
 from crosswind.harness.cli import COMMANDS
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.does import About
+from crosswind.nemesis.nemesis import Nemesis
 
 MARKER = re.compile(r"^(<!-- table: (\w+)(?: of (\S+))? -->\n)(?:\|.*\n)*", re.MULTILINE)
 # Matches a long list of names in a help text, such as that of all faults. These have tables of their own in the docs.
 _LIST = re.compile(r"([a-z-]+, [a-z-]+, )(?:[a-z-]+, ){7,}(?!or\b)[a-z-]+")
 # The line of a docstring that explains arguments, as in "only, skip: a text".
 _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +(.*(?:\n +\S.*)*)", re.MULTILINE)
+# Where the manual says more about an attribute of a system's class, as seen from docs/reference/system-class.md.
+_ATTRIBUTE_LINKS = {
+    "ports": "#nodes",
+    "services": "../application/explore-compose.md",
+    "may_reach": "../application/explore-compose.md",
+    "Client": "#clients",
+    "network": "../start/choose.md#backends",
+    "clouds": "../database/clouds.md#place-the-nodes",
+    "harmless": "network-faults.md#traffic-around-the-links",
+    "raft": "raft-messages.md",
+    "consistency": "judging.md#consistency-models",
+    "stale_reads": "#stale-reads",
+    "maintenance": "#maintenance",
+    "leads": "#leaders",
+    "state": "../database/replicas.md#compare-the-replicas",
+    "members": "#members",
+    "version_of": "../database/upgrades.md",
+}
 
 
 @runtime_checkable
@@ -77,7 +96,9 @@ def arguments(name: str) -> Iterator[Sequence[str]]:
         labels = []
         for parameter in map(parameters.pop, names.split(", ")):
             default = parameter.default
-            has_default = default is not parameter.empty and default not in (None, "", (), False)
+            # A dataclass shows an empty dict or list as <factory>.
+            is_empty = default in (None, "", (), False) or repr(default) == "<factory>"
+            has_default = default is not parameter.empty and not is_empty
             labels.append(f"`{parameter.name}={default!r}`" if has_default else f"`{parameter.name}`")
         yield ", ".join(labels), text
     if parameters:
@@ -92,22 +113,40 @@ def attributes(_: str) -> Iterator[Sequence[str]]:
     # An attribute's docstring is the statement that follows it.
     for statement, next_statement in itertools.pairwise(system_class.body):
         if isinstance(statement, ast.AnnAssign) and isinstance(next_statement, ast.Expr):
-            yield f"`{ast.unparse(statement.target)}`", ast.literal_eval(next_statement.value)
+            yield _attribute_label(ast.unparse(statement.target)), ast.literal_eval(next_statement.value)
     for node in ast.walk(system_class):
         if isinstance(node, ast.FunctionDef):
             after_self = [*node.args.posonlyargs, *node.args.args][1:]
             parameters = ", ".join(parameter.arg for parameter in after_self)
-            yield f"`{node.name}({parameters})`", ast.get_docstring(node) or ""
+            yield _attribute_label(node.name, f"({parameters})"), ast.get_docstring(node) or ""
+
+
+def _attribute_label(name: str, signature: str = "") -> str:
+    label = f"`{name}{signature}`"
+    return f"[{label}]({_ATTRIBUTE_LINKS[name]})" if name in _ATTRIBUTE_LINKS else label
 
 
 def faults(package: str) -> Iterator[Sequence[str]]:
-    """Yield the faults of a package of nemesis/, as each declares itself. Raises ValueError if one does not."""
-    yield "fault", "what it does", "proof"
+    """Yield the faults of a package of nemesis/, as each declares itself. Raises ValueError if one does not.
+
+    If all have the same proof, the table lacks that column, and the page states the proof once.
+    """
+    rows = []
     for name, fault in NEMESES.items():
-        if type(fault).__module__.startswith(f"crosswind.nemesis.{package}."):
+        if _package_of(fault) == package:
             if not isinstance(fault, _Described) or not all(fault.about):
                 raise ValueError(f"the fault {name} needs `about = About(what it does, its proof)`")
-            yield f"`{name}`", *fault.about
+            rows.append((f"`{name}`", *fault.about))
+
+    proofs = {proof for _, _, proof in rows}
+    for row in [("fault", "what it does", "proof"), *rows]:
+        yield row if len(proofs) > 1 else row[:-1]
+
+
+def _package_of(fault: Nemesis) -> str:
+    """Return the package whose table lists a fault. Of the nested packages, only `liveness` has its own."""
+    path = type(fault).__module__.removeprefix("crosswind.nemesis.").split(".")
+    return "liveness" if "liveness" in path else path[0]
 
 
 TABLES: dict[str, Callable[[str], Iterable[Sequence[str]]]] = {

@@ -206,7 +206,8 @@ class System:
     """
 
     ports: Mapping[str, int] | Mapping[str, Mapping[str, int]]
-    """`{name: number}`; every node gets an address for each. With `compose` or `nodes`, they may differ by role."""
+    """`{name: number}`, such as `{"client": 2379, "peer": 2380}`. Every node gets an address for each name.
+    With `compose` or `nodes`, they may differ by role."""
     roles: Mapping[str, object]
     """`{name: crosswind.Program(…)}` or other objects with `start`, in the order of their start.
 
@@ -240,7 +241,8 @@ class System:
     round_trip_ms: float | str | None
     """The usual distance between the clouds: 50, or "aws-gcp:20+gcp-azure:150". By default there is none."""
     harmless: str | Collection[str]
-    """Sockets that nodes may use although no fault reaches them, such as "tcp:9090"."""
+    """Sockets that nodes may use although no fault reaches them, such as "tcp:9090" for metrics.
+    Traffic between nodes on any other such socket makes the run vacuous."""
     requires: Mapping[str, str]
     """What must be installed: `{a program, a Python package or a path: the command that installs it}`."""
     failover_s: float | None
@@ -271,9 +273,11 @@ class System:
     stale_reads: bool
     """True if a read of `register`, `append` or `counter` may return an earlier state. Lost writes still fail."""
     maintenance: str | Collection[str]
-    """Names of the methods that `maintenance` calls. Each takes any of node, leader, nodes, rng and restart."""
+    """Names of the methods that the fault `maintenance` calls.
+    Each takes any of node, leader, nodes, rng and restart."""
     not_promised: str | Collection[str]
-    """Faults, workloads and node counts that a hunt leaves out unless asked, such as `("kill", "nodes=1")`."""
+    """Faults, workloads and node counts that hunts and a Raft's default tests leave out unless asked,
+    such as `("kill", "nodes=1")`."""
     versions: tuple[str, ...] | list[str] | Mapping[str, object]
     """The names of its versions, oldest first, for `upgrade`. In `start`, `node.version` says which one to run."""
     can_downgrade: bool | str
