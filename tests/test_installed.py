@@ -22,7 +22,8 @@ NEEDS = {
 _IMPORT_ALL = """
 import importlib, pathlib, crosswind
 root = pathlib.Path(crosswind.__file__).parent
-for path in sorted(path for folder in root.iterdir() for path in folder.rglob("*.py") if path.stem != "__main__"):
+packages = [folder for folder in root.iterdir() if folder.name != "_raft_tutorial"]
+for path in sorted(path for folder in packages for path in folder.rglob("*.py") if path.stem != "__main__"):
     name = ".".join(path.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
     try:
         importlib.import_module(f"crosswind.{name}")
@@ -37,7 +38,11 @@ WORK = {
     "run": [("--system=mydb.py --workload=register --nemesis=kill --time-limit=3 --seed=1", 0, "1 passed")],
     "hunt": [("--system=mydb.py --workload=register --nemesis=pause --time-limit=45s --seed=1", 0, "pause")],
     "explore": [("app.toml pay --faults=lose-reply", 1, "twice")],
-    "new": [("other.py", 0, "other.py")],
+    "new": [
+        ("other.py", 0, "other.py"),
+        ("mykv.py --raft", 0, "EDIT"),
+        ("minikv --raft-tutorial", 0, "go build"),
+    ],
     "systems": [("redis", 0, "register")],
     "doctor": [("", 0, "FUSE")],
     "report": [("--no-browser {failed}", 0, "report.html")],

@@ -67,7 +67,7 @@ COMMANDS = (
     Command(
         "new",
         "a file that describes your system, to start from",
-        "Writes an example that runs as it is, with comments on what to put in its place.",
+        "Writes an example or a template, with comments on what to adapt. It never overwrites a file.",
         "crosswind.harness.cli.new",
     ),
     Command(

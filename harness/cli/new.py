@@ -6,8 +6,8 @@ import argparse
 import os
 import re
 import shlex
-from collections.abc import Mapping
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from crosswind import system
@@ -17,6 +17,33 @@ from crosswind.harness.errors import PlanError
 EXAMPLE = Path(system.__file__).with_name("example.py")
 _APP = Path(__file__).parents[2] / "applications" / "appfile"
 FRAMEWORKS = ("django", "rails", "spring", "express", "php")
+# The folder may also hold a built program and its reports, so the sources are listed.
+_TUTORIAL_FILES = (
+    ".dockerignore",
+    ".gitignore",
+    "Dockerfile",
+    "clouds.py",
+    "compose.yaml",
+    "go.mod",
+    "go.sum",
+    "main.go",
+    "minikv.py",
+    "pb/raft.pb.go",
+    "pb/raft_grpc.pb.go",
+    "pytest.ini",
+    "raft.go",
+    "raft.proto",
+    "state.go",
+)
+_PYTEST_CONFIGS = (
+    "pytest.ini",
+    ".pytest.ini",
+    "pytest.toml",
+    ".pytest.toml",
+    "pyproject.toml",
+    "tox.ini",
+    "setup.cfg",
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -25,8 +52,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=Path,
         help="the file to write: such as mydb.py for a database, or app.toml for an application",
     )
-    parser.add_argument("--sql", action="store_true", help="write the example for a SQL database")
-    parser.add_argument(
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--raft", action="store_true", help="write a class to adapt to your Raft store")
+    kind.add_argument(
+        "--raft-tutorial",
+        action="store_true",
+        help="write a new folder of this name, with a Raft store in Go that has a bug, and its class",
+    )
+    kind.add_argument("--sql", action="store_true", help="write the example for a SQL database")
+    kind.add_argument(
         "--for",
         dest="framework",
         type=str.lower,
@@ -41,7 +75,16 @@ def run(options: argparse.Namespace) -> int:
         raise PlanError(f"{file}: --sql needs the name of a Python file, such as mydb.py")
     if options.framework and file.suffix != ".toml":
         raise PlanError(f"{file}: --for needs the name of a TOML file, such as app.toml")
-    if options.framework:
+    if options.raft and file.suffix != ".py":
+        raise PlanError(f"{file}: --raft needs the name of a Python file, such as mykv.py")
+    if options.raft_tutorial and file.suffix in (".py", ".toml"):
+        raise PlanError(f"{file}: --raft-tutorial needs the name of a new folder, such as minikv")
+
+    if options.raft:
+        _write_raft_class(file)
+    elif options.raft_tutorial:
+        _write_raft_tutorial(file)
+    elif options.framework:
         _write_template(file, options.framework)
     elif file.suffix == ".toml":
         _write_application(file)
@@ -95,20 +138,67 @@ def _write_system(file: Path, *, sql: bool) -> None:
     print(f"{file} is written, and runs as it is:\n\n  pytest --system={file} {flags}")
 
 
+def _write_raft_class(file: Path) -> None:
+    """Write a class that the user adapts to a Raft store, and a pytest.ini that names it if that does no harm."""
+    source = EXAMPLE.with_name("example_raft.py")
+    texts = {file: _read(source).replace(source.name, file.name)}
+    arguments = ["pytest", "-m", "nemesis"]
+    # pytest reads only one file of settings, so a new one would hide the user's.
+    if file.parent == Path() and not _has_pytest_config(Path.cwd()):
+        texts[Path("pytest.ini")] = f"[pytest]\ncrosswind_system = {file}\n"
+        written = f"{file} and pytest.ini are written"
+    else:
+        arguments.append(f"--system={file}")
+        written = f"{file} is written"
+    _write(texts)
+
+    command = pasteable(shlex.join(arguments))
+    print(f"{written}. Adapt the lines below each EDIT, and then try them:\n\n  {command} -k no-fault")
+    print(f"\nWhen that passes, run all tests:\n\n  {command} -n auto")
+
+
+def _has_pytest_config(folder: Path) -> bool:
+    """Return whether this folder, or one above it, has a file in which pytest looks for settings."""
+    return any(
+        os.path.lexists(parent / name) for parent in (folder, *folder.parents) for name in _PYTEST_CONFIGS
+    )
+
+
+def _write_raft_tutorial(folder: Path) -> None:
+    """Copy the store of the Raft tutorial into a new folder."""
+    root = Path(__file__).resolve().parents[2]
+    in_wheel = root / "_raft_tutorial"
+    source = in_wheel if in_wheel.is_dir() else root / "examples" / "raft"
+    _write({folder / name: _read(source / name) for name in _TUTORIAL_FILES}, folders=(folder, folder / "pb"))
+
+    print(f"{folder} is written. Its store has a bug, which this finds:\n")
+    print(f"  cd {shlex.quote(str(folder))}\n  go build\n  pytest -m nemesis -k majority-restarts")
+
+
 def _read(file: Path) -> str:
     return file.read_text(encoding="utf-8")
 
 
-def _write(texts: Mapping[Path, str]) -> None:
-    """Write new files, all or none. Raises PlanError."""
+def _write(texts: Mapping[Path, str], folders: Sequence[Path] = ()) -> None:
+    """Create new folders and files, all or none. Raises PlanError."""
     with ExitStack() as undo:
+        for folder in folders:
+            with _creating(folder):
+                folder.mkdir()
+            undo.callback(folder.rmdir)
         for file, text in texts.items():
-            try:
-                with file.open("x", encoding="utf-8") as stream:
-                    undo.callback(file.unlink)
-                    stream.write(text)
-            except FileExistsError:
-                raise PlanError(f"{file} exists already; give another name") from None
-            except OSError as error:
-                raise PlanError(f"{file}: {error.strerror}") from None
+            with _creating(file), file.open("x", encoding="utf-8") as stream:
+                undo.callback(file.unlink)
+                stream.write(text)
         undo.pop_all()  # All files are written, so none is removed.
+
+
+@contextmanager
+def _creating(path: Path) -> Iterator[None]:
+    """Turn a failure to create this path into a PlanError."""
+    try:
+        yield
+    except FileExistsError:
+        raise PlanError(f"{path} exists already; give another name") from None
+    except OSError as error:
+        raise PlanError(f"{path}: {error.strerror}") from None
