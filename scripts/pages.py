@@ -9,6 +9,7 @@ A bug has a page docs/found/NAME.md. Its title is "SYSTEM VERSION: what broke", 
 docs/found/NAME/. If the behaviour is unclear or documented, delete the page, and add a row to docs/found/found.md.
 
     python scripts/pages.py --picture nats-power-loss                # draws docs/start/report.png, with chromium
+    python scripts/pages.py --rule-picture RUN                       # the README's, from the Raft tutorial's failed run
 """
 
 from __future__ import annotations
@@ -169,14 +170,30 @@ def _indices(call: Call) -> frozenset[int]:
 
 
 def draw(name: str) -> Path:
-    """Draw the top of a finding's report, as the README shows it."""
+    """Draw the top of a finding's report, as docs/start/report.md shows it."""
     picture = DOCS / "start/report.png"
     with TemporaryDirectory() as scratch:
         page = Path(scratch, "report.html")
         page.write_text(render(replace(load(FOUND / name), verdicts=tuple(judge(load(FOUND / name))))))
-        size = ["--window-size=1200,545", "--hide-scrollbars", f"--screenshot={picture}"]
-        subprocess.run(["chromium", "--headless", "--no-sandbox", *size, page.as_uri()], check=True)
+        _screenshot(page, picture, 1200, 545)
     return picture
+
+
+def draw_rule(run_folder: Path) -> Path:
+    """Draw the broken rule and its messages from a run's report, as the README shows them."""
+    from PIL import Image
+
+    picture = DOCS / "start/broken-rule.png"
+    _screenshot(run_folder.resolve() / "report.html", picture, 1000, 800)
+    with Image.open(picture) as screen:
+        head = screen.crop((24, 60, 976, 484))  # It has room for a proof of six lines.
+    head.quantize(method=Image.Quantize.FASTOCTREE).save(picture, optimize=True)
+    return picture
+
+
+def _screenshot(page: Path, picture: Path, width: int, height: int) -> None:
+    flags = [f"--window-size={width},{height}", "--hide-scrollbars", f"--screenshot={picture}"]
+    subprocess.run(["chromium", "--headless", "--no-sandbox", *flags, page.as_uri()], check=True)
 
 
 def found_page() -> str:
@@ -278,9 +295,12 @@ def main() -> None:
     )
     parser.add_argument("--add", nargs=2, metavar=("RUN", "NAME"))
     parser.add_argument("--picture", metavar="NAME")
+    parser.add_argument("--rule-picture", type=Path, metavar="RUN")
     options = parser.parse_args()
     if options.picture:
         print(draw(options.picture))
+    elif options.rule_picture:
+        print(draw_rule(options.rule_picture))
     elif options.add:
         print(add(Path(options.add[0]), options.add[1]), "is for you to write")
     else:

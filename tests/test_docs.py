@@ -14,7 +14,7 @@ import pytest
 import crosswind
 from crosswind.checkers import CHECKERS
 from crosswind.harness.adapters.system import subject
-from crosswind.harness.cli import COMMANDS, main
+from crosswind.harness.cli import COMMANDS
 from crosswind.harness.plugin.options import OPTIONS
 from crosswind.nemesis import NEMESES
 from crosswind.reports.stored.record import load
@@ -24,7 +24,6 @@ from crosswind.workloads import WORKLOADS
 from scripts.pages import FOUND, PAGES, judged
 
 ROOT = Path(__file__).parent.parent
-README = (ROOT / "README.md").read_text(encoding="utf-8")
 RUNS = (ROOT / "docs/reference/runs.md").read_text(encoding="utf-8")
 FAULTS = (ROOT / "docs/reference/faults.md").read_text(encoding="utf-8")
 
@@ -64,20 +63,6 @@ def test_generated_pages_say_what_is_true_today(name: str) -> None:
 def test_every_flag_is_explained() -> None:
     for option in OPTIONS:
         assert re.search(f"`--{option.name}[ `]", RUNS), option.name
-
-
-def test_the_readme_shows_what_judge_prints(tmp_path, capsys):
-    calls = [("add", 1, 1), ("read", "nil", "[1]"), ("read", "nil", "[]")]
-    lines = [
-        f"{{:process {process} :type :{kind} :f :{f} :value {value}}}\n"
-        for process, (f, *values) in enumerate(calls)
-        for kind, value in zip(("invoke", "ok"), values, strict=True)
-    ]
-    (tmp_path / "history.edn").write_text("".join(lines))
-    assert main(["judge", str(tmp_path / "history.edn"), "--model", "set-full", "--explain"]) == 1
-    explanation = capsys.readouterr().out.partition("\n")[2]
-    assert explanation, explanation
-    assert explanation in README, explanation
 
 
 def anchors(page):

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.wheel
 ROOT = Path(__file__).parents[1]
 # {page: the exit codes of its commands}
 GATE_PAGES = {
-    "README.md": [0, 0, 1, 0, 1, 0, 1, 1],
+    "README.md": [0, 0, 0, 1],
     "docs/application/applications.md": [1],
     "docs/application/races.md": [1, 0],
     "docs/database/your-system.md": [1, 1, 0],

@@ -3,15 +3,22 @@
 import re
 import shutil
 import subprocess
-import sys
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
+from crosswind.harness.planning.default_tests import default_tests
 from crosswind.reports.raft.lessons import LESSONS
+from tests.test_manual import run
 
 ROOT = Path(__file__).parent.parent
 PAGE = (ROOT / "docs/database/raft.md").read_text()
+README = (ROOT / "README.md").read_text()
+NEW_STORE = "crosswind new minikv --raft-tutorial"
+FIND_BUG = "pytest -m nemesis -k majority-restarts"
+FINDING = f"FAIL  {LESSONS['log-lost'].title}"
+needs_go = pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
 
 
 def test_the_reference_lists_each_anomaly():
@@ -25,27 +32,59 @@ def test_the_page_quotes_the_class():
     assert quoted in source
 
 
-def build_and_run(folder):
-    subprocess.run(["go", "build"], cwd=folder, check=True)
-    command = re.search(r"^\$ (crosswind run .*)", PAGE, re.MULTILINE)[1].split()
-    return subprocess.run(
-        [sys.executable, "-m", *command], cwd=folder, capture_output=True, text=True, check=False
-    )
+@pytest.mark.parametrize("command", [NEW_STORE, FIND_BUG])
+def test_the_pages_give_the_commands_that_are_tested_here(command):
+    assert f"{command}\n" in PAGE
+    assert f"{command}\n" in README
+
+
+@pytest.fixture
+def store(tmp_path):
+    code, output = run(NEW_STORE, tmp_path)
+    assert code == 0, output
+    assert FIND_BUG in output
+    return tmp_path / "minikv"
+
+
+@pytest.mark.slow
+def test_the_readme_counts_the_default_tests(store):
+    (store / "minikv").touch(0o755)  # The class requires its program, but nothing runs it here.
+    listed = default_tests(str(store / "minikv.py"), seed=1)
+    topics = Counter(test.topic for test in (*listed.tests, *listed.left_out))
+    rows = re.findall(r"^\| (\w+) \| (\d+) \|", README, re.MULTILINE)
+    assert {topic: int(count) for topic, count in rows} == topics
+    assert f"the {topics.total()} tests" in README
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
-def test_the_store_fails_by_its_rule_and_passes_with_the_fix(tmp_path):
-    folder = shutil.copytree(
-        ROOT / "examples/raft", tmp_path / "raft", ignore=shutil.ignore_patterns("reports")
-    )
-    assert f"FAIL  {LESSONS['log-lost'].title}" in build_and_run(folder).stdout
+@needs_go
+def test_the_store_fails_by_its_rule_and_passes_with_the_fix(store):
+    _, output = run(f"go build && {FIND_BUG}", store)
+    assert FINDING in output
 
     diff = re.search(r"```diff\n(.*?)```", PAGE, re.DOTALL)[1].splitlines(keepends=True)
     before = "".join(line[1:] for line in diff if not line.startswith("+"))
     after = "".join(line[1:] for line in diff)
-    source = folder / "raft.go"
+    source = store / "raft.go"
     source.write_text(source.read_text().replace(before, after))
-    fixed = build_and_run(folder)
-    assert fixed.returncode == 0, fixed.stdout
-    assert "committed-log" in fixed.stdout
+    code, output = run(f"go build && {FIND_BUG}", store)
+    assert code == 0, output
+    assert "liveness     PASS     majority-restarts" in output
+    assert "committed-log" in output
+
+
+@pytest.mark.long
+@needs_go
+def test_the_new_class_finds_the_bug_once_it_is_adapted(store, tmp_path):
+    _, output = run("crosswind new mykv.py --raft", tmp_path)
+    assert f"$ crosswind new mykv.py --raft\n{output}```" in PAGE
+
+    subprocess.run(["go", "build", "-o", tmp_path / "your-server"], cwd=store, check=True)
+    source = tmp_path / "mykv.py"
+    source.write_text(source.read_text().replace("Raft()", 'Raft("minikv/raft.proto")'))
+    code, output = run("pytest -m nemesis -k no-fault", tmp_path)
+    assert code == 0, output
+    assert re.search(r"```text\n(.*?)```", PAGE, re.DOTALL)[1] in output
+
+    _, output = run(FIND_BUG, tmp_path)
+    assert FINDING in output

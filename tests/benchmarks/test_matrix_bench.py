@@ -35,7 +35,7 @@ def test_only_a_verdict_counts_as_found(monkeypatch, tmp_path, output, exit_code
 def test_the_pages_give_the_figures_of_the_stored_draw():
     outcomes = Counter(change.outcome for change in stored.load().changes if not change.set_aside)
     found = outcomes[Outcome.RUN] + outcomes[Outcome.DRILL]
-    for page in ("README.md", "docs/benchmarks/README.md", "docs/benchmarks/matrix.md"):
+    for page in ("docs/benchmarks/README.md", "docs/benchmarks/matrix.md"):
         assert f"{found} of {outcomes.total()}" in (benchmark.ROOT / page).read_text(), page
     details = (benchmark.ROOT / "docs/benchmarks/matrix.md").read_text()
     for outcome in (Outcome.RUN, Outcome.DRILL):

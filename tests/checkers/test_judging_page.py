@@ -24,7 +24,6 @@ PAGE = "".join(
     (ROOT / "docs" / it).read_text(encoding="utf-8")
     for it in ("histories/your-history.md", "reference/judging.md")
 )
-README = (ROOT / "README.md").read_text(encoding="utf-8")
 
 
 def block(language: str, having: str) -> str:
@@ -57,7 +56,6 @@ def test_the_example_prints_what_the_page_shows(tmp_path: Path) -> None:
     assert found.returncode == 1, found.stderr
     shown = block("console", "lost-element").split("--explain\n")[1].split("$ echo")[0]
     assert without_times(found.stdout) == without_times(shown)
-    assert without_times(found.stdout) in without_times(README)
 
 
 @pytest.mark.slow
