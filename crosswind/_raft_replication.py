@@ -35,6 +35,7 @@ class Replication:
     reached:        {node: the highest index that it has acknowledged, or called committed}
     snapshots:      {node: how many requests with a snapshot were sent to it}
     last_sent_ns:   {node: when it last sent anything}
+    last_dialed_ns: {(caller, node): when the caller last tried to connect}, where a recorder sees that
     """
 
     def __init__(self) -> None:
@@ -44,6 +45,7 @@ class Replication:
         self.reached: Counter[str] = Counter()
         self.snapshots: Counter[str] = Counter()
         self.last_sent_ns: Counter[str] = Counter()
+        self.last_dialed_ns: dict[tuple[str, str], int] = {}
         self._max_announced = 0
         self._max_acknowledged = 0
         # {(connection, call) of an unanswered AppendEntries: its prevLogIndex, and the number of its entries}

@@ -24,3 +24,6 @@ def unplayed_scenarios(history: History, faults: Sequence[FaultWindow]) -> Itera
     for reason, names in names_by_reason.items():
         subject = "the scenario {} does" if len(names) == 1 else "the scenarios {} do"
         yield f"{subject.format(', '.join(names))} not count: {reason}"
+    for fault in attempts:
+        if shortfall := fault.evidence.get("shortfall"):
+            yield f"{fault.target} {shortfall}; a bug that needs more stays hidden"

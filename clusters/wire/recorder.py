@@ -48,6 +48,7 @@ class RaftRecorder:
         self._path = folder / _FILE
         self._is_full = False
         self._replication = Replication()
+        self._replication.last_dialed_ns = self.transcript.last_dialed_ns
         self._take: Callable[..., Awaitable[Any]] | None = None
         self._failed_take: Callable[..., Awaitable[Any]] | None = None
         self._following: asyncio.Task[None] | None = None

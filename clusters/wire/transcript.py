@@ -91,6 +91,7 @@ class Transcript:
         self.call_count = 0
         self.message_count = 0
         self.until_ns = 0
+        self.last_dialed_ns: dict[tuple[str, str], int] = {}
         self.interception: Interception | None = None
         self._bodies = Bodies(declaration.raft, self.mapping)
         self._connections: dict[int, _Connection] = {}
@@ -217,6 +218,7 @@ class Transcript:
             )
             if caller:
                 self.voters.note_dial(server, port)
+                self.last_dialed_ns[self.names[caller], server] = time_ns
 
     def _new_conversation(self) -> Conversation:
         raft = self._declaration.raft

@@ -28,8 +28,8 @@ class TimeLimit:
     now_ns: Callable[[], int]
     lag_file: Path | None
 
-    def start(self) -> Callable[[], bool]:
-        limit_ns = int(self.seconds * NS_PER_S) + _MARGIN_NS
+    def start(self, share: float = 1.0) -> Callable[[], bool]:
+        limit_ns = int(share * self.seconds * NS_PER_S) + _MARGIN_NS
         start_ns = self.now_ns()
         next_check_ns = start_ns + limit_ns
 

@@ -90,8 +90,8 @@ class TimeLimit(Protocol):
     @property
     def has_check_quorum(self) -> bool: ...
 
-    def start(self) -> Callable[[], bool]:
-        """Begin a wait. Return a function that tells whether its time is up. A slow host extends that time."""
+    def start(self, share: float = 1.0) -> Callable[[], bool]:
+        """Return a function that tells whether this share of the limit has passed. A slow host extends that time."""
 
 
 class ScenarioClients(Protocol):

@@ -18,9 +18,11 @@ _WRITES_IN_A_ROW = 4
 _RETRY_S = 0.1
 _TRIES_PER_LIMIT = 5
 _POLL_S = 0.03
-# So many clients fill a log. At a round trip of 50 ms they write about 150 entries a second.
-_WRITERS = 16
-# A system that writes fewer entries than this within two timeouts cannot be made to lag.
+# So many clients fill a log. At a round trip of 50 ms they write about 300 entries a second.
+_WRITERS = 32
+# They write for at most this share of the limit, so that a follower which is as fast as the others can catch up in time.
+_WRITING_SHARE = 2 / 3
+# A system that writes fewer entries than this in that time cannot be made to lag.
 _MIN_MANY = 40
 
 
@@ -34,6 +36,7 @@ class LiveCluster:
     nodes:     the voters, in an order that the seed has drawn
     timeout_s: the time for several elections
     shown:     what the test has brought about, for its evidence
+    shortfall: where it has done less than it should, or ""
     """
 
     def __init__(
@@ -51,6 +54,7 @@ class LiveCluster:
         self.limit = limit
         self.timeout_s = timeout_s
         self.shown: list[str] = []
+        self.shortfall = ""
         self.now_s = asyncio.get_running_loop().time
         self._links = links
         self._clients = clients
@@ -132,21 +136,22 @@ class LiveCluster:
             succeeded.cancel()
 
     async def write_many(self, count: int) -> int:
-        """Commit about so many writes, or as many as two timeouts allow. Return their number."""
-        until_s = self.now_s() + 2 * self.timeout_s
+        """Commit about so many writes, or as many as the time allows. Return their number."""
+        is_over = self.limit.start(_WRITING_SHARE)
         written = 0
 
         def goes_on() -> bool:
             nonlocal written
             written += 1
-            return written < count and self.now_s() < until_s
+            return written < count and not is_over()
 
-        while written < count and self.now_s() < until_s:
+        while written < count and not is_over():
             await asyncio.gather(*self.start_writers(_WRITERS, goes_on))
             await self.commit(1)
-        self.require(
-            f"{_MIN_MANY} writes succeed within {2 * self.timeout_s:.0f} s", written >= min(count, _MIN_MANY)
-        )
+        step = f"{_MIN_MANY} writes succeed within {_WRITING_SHARE * self.limit.seconds:.0f} s"
+        self.require(step, written >= min(count, _MIN_MANY))
+        if written < count:
+            self.shortfall = f"had time for only {written:,} of its {count:,} writes"
         return written
 
     def start_writers(

@@ -102,7 +102,7 @@ def _evidence(raft: LiveCluster, ending: NotReached | Stalled | None, facts: Fac
         return Evidence(
             True, nodes, "; ".join([*raft.shown, f"waited in vain until {ending}"]), facts, is_last=True
         )
-    return Evidence(True, nodes, "; ".join(raft.shown), facts)
+    return Evidence(True, nodes, "; ".join(raft.shown), facts | {"shortfall": raft.shortfall})
 
 
 ALL_LIVENESS_TESTS = LivenessTests(f"{NAME}-liveness", TESTS)

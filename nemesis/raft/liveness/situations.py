@@ -9,10 +9,9 @@ from crosswind.nemesis.raft.liveness.cluster import LiveCluster
 from crosswind.nemesis.raft.liveness.held import Absence
 from crosswind.nemesis.raft.scenario import RuledOut, Scenario
 
-# A repair that gains one entry in 50 ms needs twice the usual limit for so many. More cost CPU in every test.
-_FAR = 600
-# Many systems take a snapshot after 1,000 entries. Together with a first, smaller attempt, these go past that.
-_PAST_A_SNAPSHOT = 800
+# This is more than the usual limits of 1,000 or 2,048 entries for a lag, a quota or a log. It costs as much CPU as three
+# other tests, so only one test goes that far (benchmarks/scenarios/liveness_bugs.py).
+_FAR = 3000
 # More than the usual window or queue for one peer holds.
 _FULL_QUEUE = 280
 # Each of these clients blocks a thread of the leader. Many more would exhaust the pool of a correct server.
@@ -22,7 +21,7 @@ _STRANDING_PAUSE_S = 0.05
 _SHORT_ABSENCES = 20
 _MIN_SHORT_ABSENCES = 5
 _MAX_ABSENCE_S = 30.0
-# A node that needs this share of its absence to catch up probably waits for a backoff.
+# A pause of this share of an absence suggests a backoff that is still growing.
 _BACKOFF_SHARE = 0.15
 # The checker needs three elections, and the host may explain a few more.
 _ENOUGH_ELECTIONS = 7
@@ -61,7 +60,7 @@ async def _each_in_turn(raft: LiveCluster, how: Absence) -> None:
 
 
 async def far_behind(raft: LiveCluster) -> None:
-    """Let a follower miss hundreds of entries, and then let a new leader need it."""
+    """Let a follower miss thousands of entries, and then let a new leader need it."""
     behind = raft.minority()
     await raft.go_on_without(behind, "down")
     raft.shown.append(f"{behind[0]} missed {await raft.write_many(_FAR)} writes, and a new leader needed it")
@@ -123,23 +122,17 @@ async def needs_snapshot(raft: LiveCluster) -> None:
     """Let a follower need a snapshot twice, and then let it lead."""
     behind = raft.minority()
     node = behind[0]
-    snapshots = raft.replication.snapshots
-
-    async def needs_one_after(count: int) -> bool:
-        earlier_count = snapshots[node]
+    earlier_count = raft.replication.snapshots[node]
+    for _ in range(2):
         await raft.go_on_without(behind, "down")
-        missed_counts.append(await raft.write_many(count))
+        missed_count = await raft.write_many(_FULL_QUEUE)
         await raft.swap(raft.minority(but=behind))
         await raft.reunite()
-        return snapshots[node] > earlier_count
-
-    missed_counts: list[int] = []
-    if not (await needs_one_after(_FULL_QUEUE) or await needs_one_after(_PAST_A_SNAPSHOT)):
-        raise RuledOut(
-            f"a follower that had missed {max(missed_counts):,} writes caught up without a snapshot; to test"
-            " snapshots, let the nodes shorten their logs after about 100 entries"
-        )
-    await needs_one_after(sum(missed_counts))
+        if raft.replication.snapshots[node] == earlier_count:
+            raise RuledOut(
+                f"a follower that had missed {missed_count:,} writes caught up without a snapshot; to test snapshots,"
+                " let the nodes shorten their logs after about 100 entries"
+            )
     raft.shown.append(f"{node} got a snapshot, and the majority needed it")
     await raft.make_lead(node)
 
@@ -174,7 +167,7 @@ async def long_absence(raft: LiveCluster) -> None:
     absence_s = min(raft.limit.seconds, _MAX_ABSENCE_S)
     needed_s = await _return_after(raft, absence_s)
     if needed_s > max(_BACKOFF_SHARE * absence_s, raft.timeout_s / 2):
-        # The leader has probably tried again just now. A node that returns right after that try waits the longest.
+        # A backoff that no connection shows has probably ended just now. A node that returns then waits the longest.
         await raft.reunite()
         await _return_after(raft, absence_s + needed_s)
 
@@ -183,13 +176,36 @@ async def _return_after(raft: LiveCluster, absence_s: float) -> float:
     """Bring a follower back after this time in place of another, and return how long the next write took."""
     absent = raft.minority()
     await raft.go_on_without(absent, "down")
-    await _write_now_and_then(raft, absence_s)
-    raft.shown.append(f"{absent[0]} was down for {absence_s:.0f} s")
+    left_s = raft.now_s()
+    await _outlast_backoff(raft, absent[0], absence_s)
     returned_s = raft.now_s()
+    raft.shown.append(f"{absent[0]} was down for {returned_s - left_s:.0f} s")
     # A leader that is alone for a moment may step down, and so forget its backoff. So the node returns first.
     await raft.faults.bring_back(absent)
     await raft.go_on_without(raft.minority(but=absent), "down")
     return raft.now_s() - returned_s
+
+
+async def _outlast_backoff(raft: LiveCluster, node: str, min_length_s: float) -> None:
+    """Write for this long, and longer while the pauses between the leader's attempts to connect to a node grow.
+
+    For example, gRPC tries again after about 9, 16, 26 and 43 s. The last pause is above a limit of 15 s, so the wait
+    ends there, and the next attempt comes too late.
+    """
+    started_s = raft.now_s()
+    last_dialed_ns = raft.replication.last_dialed_ns
+    dialed_ns = last_dialed_ns.get((raft.leader, node))
+    noticed_s = started_s
+    longest_pause_s = 0.0
+    while longest_pause_s <= raft.limit.seconds:
+        await _write_now_and_then(raft, _TRICKLE_S)
+        if (latest_ns := last_dialed_ns.get((raft.leader, node))) != dialed_ns:
+            longest_pause_s = max(longest_pause_s, raft.now_s() - noticed_s)
+            dialed_ns = latest_ns
+            noticed_s = raft.now_s()
+        length_s = raft.now_s() - started_s
+        if length_s >= min_length_s and longest_pause_s < _BACKOFF_SHARE * length_s:
+            return
 
 
 async def short_absences(raft: LiveCluster) -> None:
@@ -287,21 +303,21 @@ async def _write_now_and_then(raft: LiveCluster, length_s: float) -> None:
         await raft.commit(1)
 
 
-# The longest comes first, so that tests which run side by side end at about the same time.
+# The longest come first, so that tests which run side by side end at about the same time.
 TESTS = tuple(
     Scenario.of(steer, "kill" if kills else None, topic="liveness")
     for steer, kills in (
         (long_absence, True),
+        (far_behind, True),
+        (idle, False),
         (nodes_down, True),
+        (one_can_win, True),
         (nodes_paused, False),
         (nodes_cut_off, False),
-        (far_behind, True),
         (conflicting_tail, True),
         (needs_snapshot, True),
         (clients_give_up, True),
-        (idle, False),
         (busy, False),
-        (one_can_win, True),
         (longer_log_loses, True),
         (majority_restarts, True),
         (short_absences, True),
