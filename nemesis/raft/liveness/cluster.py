@@ -20,7 +20,7 @@ _TRIES_PER_LIMIT = 5
 _POLL_S = 0.03
 # So many clients fill a log. At a round trip of 50 ms they write about 300 entries a second.
 _WRITERS = 32
-# They write for at most this share of the limit, so that a follower which is as fast as the others can catch up in time.
+# They write for at most this share of the limit, so that a follower as fast as the others can catch up in time.
 _WRITING_SHARE = 2 / 3
 # A system that writes fewer entries than this in that time cannot be made to lag.
 _MIN_MANY = 40

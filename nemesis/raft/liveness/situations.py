@@ -9,7 +9,7 @@ from crosswind.nemesis.raft.liveness.cluster import LiveCluster
 from crosswind.nemesis.raft.liveness.held import Absence
 from crosswind.nemesis.raft.scenario import RuledOut, Scenario
 
-# This is more than the usual limits of 1,000 or 2,048 entries for a lag, a quota or a log. It costs as much CPU as three
+# This is above the usual limits of 1,000 or 2,048 entries for a lag, a quota or a log. It costs as much CPU as three
 # other tests, so only one test goes that far (benchmarks/scenarios/liveness_bugs.py).
 _FAR = 3000
 # More than the usual window or queue for one peer holds.
