@@ -461,6 +461,7 @@ class Trial:
             await phases.after_step()
         self.facts["still_harmed"] = list(await cluster.still_harmed())
         if "stalled" in injector.facts:  # The system has had its time, and the run cannot pass any more.
+            self.facts |= await phases.after_heal(self.facts["phases"]["heal"], recovered=False)
             self.facts |= await phases.end(recovered=False)
             return
 

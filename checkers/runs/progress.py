@@ -310,7 +310,9 @@ def _hit_during(fault: FaultWindow, faults: list[FaultWindow]) -> set[str]:
 
 
 def _served_during(history: History, fault: FaultWindow, calls: CallTable) -> bool:
-    return calls.served(fault.injected_ns, fault.heal_ns or math.inf, history.facts.get("local", ()))
+    # A scenario happens within its injection.
+    since_ns = fault.inject_ns if fault.does.is_scenario else fault.injected_ns
+    return calls.served(since_ns, fault.heal_ns or math.inf, history.facts.get("local", ()))
 
 
 def _describe_lengths(faults: list[FaultWindow]) -> str:

@@ -85,11 +85,12 @@ USUAL_CAUSES = {
         "the client's handler waits for all peers, or for another index or term than that of its entry",
     ),
     "no-new-entries": (
-        "a limit on pending writes is used up by clients that gave up, or by an earlier term",
+        "a limit on pending writes is used up: a commit, a timeout or a lost term gives back less than was taken",
+        "flow control waits for a follower that is absent",
         "the leader refuses writes because of a flag that it never resets",
         _LEAKED_SLOT,
         _STUCK_APPLIER,
-        "the class's Client does not send to the node that it is given",
+        "your class's `Client` does not send to the node that it is given",
     ),
     "nobody-stands": (
         "the election timer is not started again after a node has stepped down, restarted or installed a snapshot",

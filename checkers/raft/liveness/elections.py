@@ -130,9 +130,7 @@ class Elections(Findings):
         if period.partial_cut:
             self._warn("elections repeated under a partial partition. Raft allows that; pre-vote prevents it")
         else:
-            self._warn(
-                f"elections repeated while {period.describe()}; calls to an absent node may delay the heartbeats"
-            )
+            self._warn(f"elections repeated while {period.describe()}")
 
     def _warn(self, warning: str) -> None:
         if warning not in self.warnings:

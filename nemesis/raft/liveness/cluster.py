@@ -106,7 +106,7 @@ class LiveCluster:
         """Wait until so many writes have succeeded, one after the other."""
         for _ in range(count):
             if not await self.write_before(self.limit.start()):
-                raise Stalled("a write succeeds")
+                raise Stalled("a write")
         await self._links.catch_up()
 
     async def write_before(self, is_over: Callable[[], bool]) -> bool:
@@ -171,7 +171,7 @@ class LiveCluster:
         is_over = self.limit.start()
         while behind := self.replication.behind(self.nodes, index):
             if is_over():
-                raise Stalled(f"{behind[0]} catches up")
+                raise Stalled(f"{behind[0]} to catch up")
             await asyncio.sleep(_POLL_S)
 
     def require(self, step: str, has_happened: object) -> None:

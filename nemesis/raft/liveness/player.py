@@ -49,7 +49,7 @@ class LivenessTests(Scenarios):
                 break
 
         if isinstance(ending, Stalled):
-            in_force(cluster).learned[Stalled] = f"{step.target} waited in vain until {ending}"
+            in_force(cluster).learned[Stalled] = f"{step.target} waited in vain for {ending}"
         evidence = _evidence(raft, ending, facts)
         in_force(cluster).injected[step.number] = evidence
         return evidence
@@ -100,7 +100,7 @@ def _evidence(raft: LiveCluster, ending: NotReached | Stalled | None, facts: Fac
         )
     if isinstance(ending, Stalled):
         return Evidence(
-            True, nodes, "; ".join([*raft.shown, f"waited in vain until {ending}"]), facts, is_last=True
+            True, nodes, "; ".join([*raft.shown, f"waited in vain for {ending}"]), facts, is_last=True
         )
     return Evidence(True, nodes, "; ".join(raft.shown), facts | {"shortfall": raft.shortfall})
 

@@ -4,6 +4,7 @@ import pytest
 
 from crosswind.checkers.raft.liveness.causes import why_no_write
 from crosswind.reports.raft.stalls import USUAL_CAUSES
+from tests.checkers.build import write
 from tests.checkers.raft.scenes import NS, Scene
 
 REFUSED = "\nb → a  append refused, term=1"
@@ -66,3 +67,16 @@ def test_a_candidate_that_gives_up_is_told_from_nodes_that_never_stand():
 def test_no_silence_is_claimed_after_the_recording_has_ended():
     cause = why_no_write(Scene(10).history(), ("b", "c"), 5 * NS, 25 * NS)
     assert "not recorded" in cause.text
+
+
+def test_a_node_whose_term_rises_unheard_is_not_said_to_lack_a_timer():
+    scene = Scene().repeat(5, 25, "b → c  RequestVote term={+0} last=0@0\nc → b  vote refused, term={+1}")
+    assert why_no_write(scene.history(), ("b", "c"), 5 * NS, 25 * NS).pattern == "peer-neglected"
+
+
+def test_a_leader_that_takes_no_writes_is_quoted():
+    scene = Scene().repeat(5, 25, WITH_LEADER["no-new-entries"])
+    scene.did.append(write(99, "k", 99, 6000, 6010, type="fail", node="a", error="too many proposals"))
+    assert why_no_write(scene.history(), ("a", "b"), 5 * NS, 25 * NS).text.endswith(
+        'got "too many proposals"'
+    )

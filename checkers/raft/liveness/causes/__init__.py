@@ -11,7 +11,9 @@ cause.py        their result
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from crosswind._raft_messages import AppendEntries, Message
 from crosswind.checkers.history import History
@@ -29,6 +31,8 @@ _OF_ONE_NODE = (
     silences.neglects_peer,
     repairs.gains_too_little,
 )
+# With these patterns the messages look healthy, so what the leader tells its clients may say more.
+_OUTSIDE_THE_PROTOCOL = ("no-new-entries", "not-answered")
 # What ends a stall would hide its pattern, so this share at its end is left out.
 _ENDING_SHARE = 0.1
 _NOT_RECORDED = Cause(NO_PATTERN, "not known, since the messages of that time were not recorded")
@@ -36,7 +40,12 @@ _NOT_RECORDED = Cause(NO_PATTERN, "not known, since the messages of that time we
 
 def why_no_write(history: History, present: Sequence[str], start_ns: int, end_ns: int) -> Cause:
     """Propose why no write succeeded among these nodes."""
-    return _explain(history, present, present, start_ns, end_ns)
+    cause = _explain(history, present, present, start_ns, end_ns)
+    if cause.pattern in _OUTSIDE_THE_PROTOCOL and (
+        error := _usual_error(history, cause.suspect, start_ns, end_ns)
+    ):
+        return replace(cause, text=f'{cause.text}; its clients mostly got "{error}"')
+    return cause
 
 
 def why_behind(history: History, node: str, present: Sequence[str], start_ns: int, end_ns: int) -> Cause:
@@ -76,6 +85,14 @@ def _explain(
         return _NOT_RECORDED
     stall = Stall(recording, present, start_ns, end_ns)
     return next(filter(None, _proposals(stall, nodes)), None) or _no_pattern(stall)
+
+
+def _usual_error(history: History, node: str | None, start_ns: int, end_ns: int) -> str | None:
+    from crosswind.checkers.online.stored import streamed  # with numpy
+
+    ops = (op for op in streamed(history) if op.node == node and start_ns <= op.time_ns <= end_ns)
+    errors = Counter(op.error for op in ops if op.error)
+    return max(errors, key=lambda error: errors[error], default=None)
 
 
 def _proposals(stall: Stall, nodes: Sequence[str]) -> Iterator[Cause | None]:

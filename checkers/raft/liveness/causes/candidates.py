@@ -66,11 +66,18 @@ def is_refused(stall: Stall) -> Cause | None:
     messages: list[Message | None] = [*refusals[0], *refusals[-1]]
     refused = f"{voter} refused {candidate} its vote {count(len(refusals), 'time')}"
     own_requests = [request for request in requests if request.sender == voter]
+    if not own_requests and any(reply.body.term > request.body.term for request, reply in refusals[1:]):
+        text = f"{refused}; the term of {voter} rises too, but none of its requests reached the running {candidate}"
+        if refusals[-1].reply.body.term > refusals[0].reply.body.term:
+            return Cause("peer-neglected", text, messages, voter)
     if not own_requests:
         has_better_log = stall.state.reached[voter] > fields(refusals[-1].request).last_log_index
         reason = ", rightly, since its own log is ahead" if has_better_log else ""
         return Cause(
-            "winner-never-stands", f"{refused}{reason}, but {voter} never stood itself", messages, voter
+            "winner-never-stands",
+            f"{refused}{reason}, but no RequestVote of {voter} was seen",
+            messages,
+            voter,
         )
 
     messages.append(own_requests[-1])

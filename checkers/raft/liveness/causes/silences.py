@@ -48,7 +48,7 @@ def ignores_leader(stall: Stall, node: str) -> Cause | None:
     if len(requests) < AGAIN_AND_AGAIN or has_answered or stall.sent(InstallSnapshotReply, node):
         return None
     call = type(requests[-1].body).__name__
-    text = f"{node} answered none of {count(len(requests), 'request')} of {call}, although it sent other messages"
+    text = f"{node} answered none of {count(len(requests), 'request')} of {call}, or only with errors"
     return Cause("unanswered-appends", text, [requests[0], requests[-1], stall.last(sender=node)], node)
 
 
