@@ -180,11 +180,23 @@ def _down_intervals(measured: Measured, node: str) -> list[tuple[int, int]]:
         for fault in measured.faults
         if state_of(fault, node) == "down"
     ]
+    intervals += _held_intervals(measured, node, "down")
     metadata = measured.history.facts
     for node_exit in (*(metadata.get("exits") or []), *(metadata.get("restarts") or [])):
         if node_exit["node"] == node:
             intervals.append((node_exit["time_ns"], node_exit["time_ns"] + 1))
     return intervals
+
+
+def _held_intervals(measured: Measured, node: str, state: str) -> list[tuple[int, int]]:
+    """Return (start, end) for each time in which a test of liveness kept a node "down" or "paused"."""
+    return [
+        (held["from_ns"], held["until_ns"])
+        for fault in measured.faults
+        if fault.does.is_scenario
+        for held in fault.evidence.get("held", ())
+        if held["silent"].get(node) == state
+    ]
 
 
 def _within(moments: list[int], spans: list[tuple[int, int]]) -> set[int]:
@@ -256,7 +268,8 @@ def _evidence_about(evidence: dict[str, Any], node: str) -> list[dict[str, Any]]
 def fault_spans(measured: Measured, node: str) -> list[Span]:
     """Return the spans during which faults hit a process."""
     states = [(window, state_of(window, node)) for window in measured.faults]
-    return [
+    pauses = [Span(*interval, "paused") for interval in _held_intervals(measured, node, "paused")]
+    return pauses + [
         Span(window.injected_ns, fault_end_ns(measured, window), state)
         for window, state in states
         if state is not None

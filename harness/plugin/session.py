@@ -45,6 +45,8 @@ Test = TypeVar("Test", Plan, "ShortSweep", "Drills")
 NODE = "crosswind"
 # On a busy machine each run warns of its delays, and all those warnings would push the table off the screen.
 MATRIX_WARNINGS = 2
+# A user's Raft gets more, since its warnings say how it behaved where the paper promises nothing.
+RAFT_WARNINGS = 8
 
 
 class RunSession:
@@ -278,17 +280,24 @@ class RunSession:
             terminalreporter.write_line(line)
         for reason in dict.fromkeys(self._selection.left_out):
             terminalreporter.write_line(f"Left out {visible(reason)}")
-        warnings = [
-            f"warning: {row['run']}: {visible(warning)}" for row in rows for warning in row["warnings"]
-        ]
-        if self._is_long and len(warnings) > MATRIX_WARNINGS + 1:
-            warnings[MATRIX_WARNINGS:] = [
-                f"and {len(warnings) - MATRIX_WARNINGS} more warnings in the reports"
-            ]
+        warnings = _warning_lines(rows, merges=self._is_long)
+        max_count = RAFT_WARNINGS if self._raft_tests else MATRIX_WARNINGS
+        if self._is_long and len(warnings) > max_count + 1:
+            warnings[max_count:] = [f"and {len(warnings) - max_count} more warnings in the reports"]
         for line in warnings:
             terminalreporter.write_line(line)
         for line in self._note_on_system():
             terminalreporter.write_line(line, yellow=True, bold=True)
+
+
+def _warning_lines(rows: Sequence[dict[str, Any]], *, merges: bool) -> list[str]:
+    """Return the warnings of the runs. merges: whether one that several runs have is shown only for the first"""
+    lines: dict[str, str] = {}
+    for row in rows:
+        for warning in row["warnings"]:
+            line = f"warning: {row['run']}: {visible(warning)}"
+            lines.setdefault(warning if merges else line, line)
+    return list(lines.values())
 
 
 def _default_seed(config: pytest.Config) -> int:

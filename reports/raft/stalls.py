@@ -29,7 +29,8 @@ USUAL_CAUSES = {
     ),
     "peer-neglected": (
         _BACKOFF,
-        "the sender for this peer ends after an error, or waits in a call without a timeout, or never dials again",
+        "the sender for this peer has ended with an error. Look for that in the node's stderr.log",
+        "it waits in a call without a timeout, or never dials again",
         _LEAKED_SLOT,
         _BLOCKED_BY_ABSENT,
         "the entries that the peer needs were compacted, and no snapshot is sent",
@@ -85,7 +86,7 @@ USUAL_CAUSES = {
         "the client's handler waits for all peers, or for another index or term than that of its entry",
     ),
     "no-new-entries": (
-        "a limit on pending writes is used up: a commit, a timeout or a lost term gives back less than was taken",
+        "a limit on pending writes is used up: a commit, an error or a lost term gives back less than was taken",
         "flow control waits for a follower that is absent",
         "the leader refuses writes because of a flag that it never resets",
         _LEAKED_SLOT,
@@ -114,14 +115,14 @@ USUAL_CAUSES = {
     "winner-never-stands": (
         "the election timer is reset by every RequestVote or every later term, and not only by a granted vote",
         "the election timer is not started again after a node has stepped down, restarted or installed a snapshot",
-        "the node cannot call its peers: it never dials again, or waits in a long backoff",
+        "the node cannot call its peers: its sender has ended, never dials again, or waits in a long backoff",
     ),
     "split-votes": (
         "the election timeout is not drawn anew for each election, or all nodes use the same seed",
         "the timer is checked so seldom that all nodes stand at once",
     ),
     "vote-refused": (
-        "RequestVote demands both a last term and a last index that are no lower, or it refuses an equal log",
+        "the voter demands both a last term and a last index that are no lower, or it refuses an equal log",
         "votedFor is not cleared in a new term",
         "a node refuses candidates while it knows a leader, and never forgets that leader",
     ),

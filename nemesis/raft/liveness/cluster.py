@@ -155,11 +155,12 @@ class LiveCluster:
         return written
 
     def start_writers(
-        self, count: int, goes_on: Callable[[], bool], pause_s: float = 0.0
+        self, count: int, goes_on: Callable[[], bool], pause_s: float = 0.0, *, at: str | None = None
     ) -> list[asyncio.Task[Outcome]]:
-        """Start clients at the leader. Each writes until it fails, or until `goes_on` is false after a success."""
+        """Start clients, by default at the leader. Each writes until it fails, or `goes_on` is false after a success."""
         entry_points = self._entry_points()
-        node = self.leader if self.leader in entry_points else entry_points[0]
+        wanted = at or self.leader
+        node = wanted if wanted in entry_points else entry_points[0]
         return [
             self._start(self._clients.keep_writing(node, lambda: goes_on() and not self._has_ended, pause_s))
             for _ in range(count)

@@ -232,6 +232,22 @@ async def clients_give_up(raft: LiveCluster) -> None:
     await raft.reunite()
     if raft.leader != leader:
         await raft.make_lead(leader)
+        await raft.reunite()
+    await _fail_at_follower(raft)
+
+
+async def _fail_at_follower(raft: LiveCluster) -> None:
+    """Let many writes fail at a follower that may still forward them to its dead leader. Then let it serve."""
+    follower = raft.followers[0]
+    await raft.go_on_without(raft.minority(but=[follower]), "down")
+    returning = list(raft.faults.absent)
+    await raft.faults.take_out([node for node in raft.nodes if node not in (follower, *returning)], "down")
+    await asyncio.wait(raft.start_writers(_STRANDED, lambda: False, at=follower), timeout=raft.timeout_s / 2)
+
+    # With an even number of voters, a majority needs one more node than may fail.
+    further = [node for node in raft.faults.absent if node not in returning]
+    await raft.faults.bring_back([*returning, *further][: len(raft.nodes) // 2])
+    await raft.commit()
 
 
 async def idle(raft: LiveCluster) -> None:
