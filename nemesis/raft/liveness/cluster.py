@@ -157,7 +157,7 @@ class LiveCluster:
     def start_writers(
         self, count: int, goes_on: Callable[[], bool], pause_s: float = 0.0, *, at: str | None = None
     ) -> list[asyncio.Task[Outcome]]:
-        """Start clients, by default at the leader. Each writes until it fails, or `goes_on` is false after a success."""
+        """Start clients, by default at the leader. Each writes while it succeeds and `goes_on` is true."""
         entry_points = self._entry_points()
         wanted = at or self.leader
         node = wanted if wanted in entry_points else entry_points[0]
