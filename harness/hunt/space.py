@@ -224,6 +224,10 @@ class Space:
             if declared(nemesis).is_scenario
         }
 
+    @property
+    def _can_see_catching_up(self) -> bool:
+        return self.system.declares_raft or self.system.declares_state
+
     def runs_alone(self, fault: str) -> bool:
         """Return whether a fault is a single scenario, which shares its cluster with no other fault."""
         return fault in self.scenarios and not self.scenarios[fault].mixes
@@ -526,6 +530,8 @@ class Space:
                 self.left_out[name] = _UNPROMISED
             elif does_of(name).is_scenario and self.system.description.has_optional_raft:
                 self.left_out[name] = "`pytest -m nemesis` plays them; add one with --include"
+            elif name in NEMESES and "catch-up" in NEMESES[name].needs and not self._can_see_catching_up:
+                self.left_out[name] = "without `raft` or `state` it shows little; add it with --include"
             elif does_of(name).opt_in:
                 self.left_out[name] = "few systems promise to survive it; add it with --include"
         return [name for name in dict.fromkeys(names) if name not in self.left_out]

@@ -19,6 +19,7 @@ MAY_LIST = {
     "checkers/formats/": "the names in Jepsen's histories",
     "harness/defaults.py": "the faults of a run that names none",
     "harness/plugin/matrix.py": "the same, for the orchestrator",
+    "harness/planning/default_tests.py": "the same, for a user's class",
     "harness/cli/fault": "the subcommands of `crosswind fault`, which uses no nemesis",
     "harness/by_hand/faults.py": "the subcommands of `crosswind cluster`, which call the cluster themselves",
 }

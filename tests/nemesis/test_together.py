@@ -254,7 +254,11 @@ class Throttled(Versioned):
 def test_whatever_is_drawn_everything_is_whole_again_at_the_end() -> None:
     names = [name for name in NEMESES if name not in ("none", "swarm")]  # whose faults are the others'
     # These need an injector.
-    names = [name for name in names if not name.startswith(("crash-point", "rotate", "raft"))]
+    names = [
+        name
+        for name in names
+        if not name.startswith(("crash-point", "rotate", "raft", "catch-up", "idle-restart"))
+    ]
 
     async def play(cluster: FakeCluster, schedule: tuple[Step, ...]) -> None:
         for one in schedule:

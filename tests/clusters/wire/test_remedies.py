@@ -247,7 +247,7 @@ WITH_A_LINE = {
     ),
     "no-previous-term": (Raft(fields={"prevLogTerm": None}), post, [0]),
     "one-struct": (Raft(), in_one_struct, [0]),
-    "region": (Raft(), lambda path, request, reply: post(path, request | {"region": path}, reply), [0]),
+    "region": (Raft(), lambda path, request, reply: post(path, request | {"region": path}, reply), [1]),
     "fetched-snapshot": (Raft(), fetching_snapshots, [0]),
     "snapshot-with-other-names": (Raft(), with_snapshot, [0]),
     "entries": (Raft(), renaming(entries="suffix"), [0]),

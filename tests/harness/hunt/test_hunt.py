@@ -33,6 +33,7 @@ from crosswind.reports.stored.record import RecordError
 from crosswind.system.sql import example
 from tests.systems.stores import described
 
+CATCH_UPS = ("catch-up-kill", "catch-up-power", "catch-up-reset")
 pytestmark = pytest.mark.slow
 
 STORE = f"{described.__file__}:Led"
@@ -135,6 +136,7 @@ def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
     assert {"power-off", "clock"} <= summary.tried["faults"].keys()
     assert list(summary.left_out) == [
         "bit-rot",
+        *CATCH_UPS,
         "wipe",
     ]
     calm, _, _, *later = mixes(summary)
@@ -320,9 +322,19 @@ def test_own_parts_join_and_unpromised_ones_do_not():
     space = Space(Options("promises.py", 1))
     assert "promises.py:Flood" in space.faults
     assert space.nodes == [3, 5]
-    assert set(space.left_out) == {"power-off", "crash-point-power", "queue", "nodes=1", "bit-rot", "wipe"}
+    assert set(space.left_out) == {
+        "power-off",
+        "crash-point-power",
+        "queue",
+        "nodes=1",
+        "bit-rot",
+        "wipe",
+        *CATCH_UPS,
+    }
     assert list(
-        Space(Options("promises.py", 1, include=("power-off", "queue", "bit-rot", "wipe"))).left_out
+        Space(
+            Options("promises.py", 1, include=("power-off", "queue", "bit-rot", "wipe", *CATCH_UPS))
+        ).left_out
     ) == ["nodes=1"]
 
 
