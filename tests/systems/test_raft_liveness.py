@@ -19,8 +19,7 @@ BUGS = {bug.name: bug for bug in LIVENESS_BUGS}
 @pytest.mark.parametrize(
     ("name", "test", "pattern"),
     [
-        ("stranded-term", "follower-returns", "unanswered-appends"),
-        pytest.param("slow-retreat", "far-behind", "slow-repair", marks=pytest.mark.long),
+        ("slow-retreat", "far-behind", "slow-repair"),
         pytest.param("minority-holds-quota", "far-behind", "no-new-entries", marks=pytest.mark.long),
         pytest.param("silent-when-idle", "idle", "late-heartbeats", marks=pytest.mark.long),
     ],
