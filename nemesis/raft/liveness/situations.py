@@ -96,21 +96,21 @@ async def _interrupt_writers(raft: LiveCluster, take_majority: Callable[[], Awai
     They must write already, since a leader with check-quorum soon takes no more writes.
     """
     leader = raft.leader
-    until_s = raft.now_s() + raft.timeout_s
+    has_majority = True
     success_count = 0
 
     def goes_on() -> bool:
         nonlocal success_count
         success_count += 1
-        return raft.now_s() < until_s
+        return has_majority
 
     writers = raft.start_writers(_STRANDED, goes_on, _STRANDING_PAUSE_S)
     while success_count < _STRANDED and not all(writer.done() for writer in writers):
         await asyncio.sleep(_STRANDING_PAUSE_S)
     waiting = [writer for writer in writers if not writer.done()]
     await take_majority()
+    has_majority = False
     # A client that repeats its write at the next leader has waited too, although it succeeds in the end.
-    until_s = raft.now_s()
     await asyncio.sleep(2 * _STRANDING_PAUSE_S)
     unanswered_count = sum(not writer.done() or writer.result() == "info" for writer in waiting)
     await asyncio.gather(*waiting)
