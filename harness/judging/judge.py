@@ -99,7 +99,8 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
             verdicts = [verdict for verdict in verdicts if verdict.valid is not Validity.VACUOUS]
         else:
             crash = crash or f"it was stopped ({stop_reason}), but the whole history shows no violation"
-    if (stall := facts.get("stalled")) and worst(verdicts) not in (Validity.NO, Validity.UNKNOWN):
+    blames_host = any(verdict.evidence.get("host_too_slow") for verdict in verdicts)
+    if (stall := facts.get("stalled")) and worst(verdicts) is not Validity.NO and not blames_host:
         crash = crash or f"{stall}, but the history does not prove that the system was stuck"
     if lost_machines := _lost_machines(facts):
         verdicts = list(map(_as_inconclusive, verdicts))

@@ -6,6 +6,7 @@ import pytest
 from crosswind._raft_messages import AppendEntries, AppendEntriesReply, End, Message, Setup, encode_line
 from crosswind._threads import THREADS_FILE, Frame, Thread, ThreadDump
 from crosswind.checkers.verdict import Anomaly, conclude
+from crosswind.clusters.proxies.stacks.user_code import with_user_code
 from crosswind.harness.stuck_nodes import stuck_nodes
 from crosswind.reports.page.html import render
 from crosswind.reports.stored.record import RunDirectory, load
@@ -89,3 +90,9 @@ def test_an_undecided_run_shows_the_threads_that_it_saved(tmp_path):
     store(tmp_path, ThreadDump([thread_at(7)]))
     RunDirectory(tmp_path).write_results([conclude("coverage", "", unknown=["reads were not answered"])])
     assert "raft.go:7 serve" in failure(tmp_path)
+
+
+def test_a_compiled_library_is_not_the_users_code(tmp_path):
+    frames = (Frame("/app/src/grpc/server.pyx.pxi", 0, "serve"), Frame("/app/node.py", 3, "main"))
+    (thread,) = with_user_code([Thread("main", frames)], tmp_path)
+    assert [frame.is_users for frame in thread.frames] == [False, True]

@@ -15,7 +15,8 @@ from crosswind._threads import Frame, Thread
 _RUNTIME = re.compile(
     r"^(<|GOROOT/|javax?/|jdk/|(com/)?sun/|kotlin/|scala/)|/lib(64)?/python[\d.]+t?/(?!\w+-packages/)"
 )
-_INSTALLED = re.compile(r"/(site-packages|dist-packages|vendor)/|@v\d")
+# A frame of Cython, as in grpcio, has the path at which it was built, and not the one at which it is installed.
+_INSTALLED = re.compile(r"/(site-packages|dist-packages|vendor)/|@v\d|\.(pyx|pxi)$")
 _CLUSTERS = Path(__file__).resolve().parents[2]
 _ORCHESTRATOR = f"{_CLUSTERS.parent}/system/orchestrator/"
 _MAX_FOLDERS = 5_000

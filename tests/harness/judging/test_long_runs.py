@@ -103,6 +103,13 @@ def test_an_element_is_not_lost_before_the_end(tmp_path, status, read, validity)
     assert judge(load(tmp_path))[-1].valid == validity
 
 
+def test_a_stall_that_the_history_does_not_prove_is_undecided(tmp_path):
+    saved(tmp_path, keyed_ops(Random(4), 50), stalled="idle waited in vain for a write")
+    first = judge(load(tmp_path))[0]
+    assert first.valid is Validity.UNKNOWN
+    assert "idle waited in vain for a write" in first.summary
+
+
 def test_a_run_that_was_stopped_for_nothing_does_not_pass(tmp_path):
     saved(tmp_path, keyed_ops(Random(4), 50), stopped_early="at the first violation")
     assert [it.checker for it in judge(load(tmp_path)) if it.valid is not Validity.YES] == ["run"]
