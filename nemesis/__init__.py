@@ -50,7 +50,11 @@ from crosswind.nemesis.process.stop import Stop
 from crosswind.nemesis.process.trigger import Trigger
 from crosswind.nemesis.process.workers import Workers
 from crosswind.nemesis.raft.fault import ALL_SCENARIOS, EACH_SCENARIO, QUICK_SCENARIOS
-from crosswind.nemesis.raft.liveness.player import ALL_LIVENESS_TESTS, EACH_LIVENESS_TEST, QUICK_LIVENESS_TESTS
+from crosswind.nemesis.raft.liveness.player import (
+    ALL_LIVENESS_TESTS,
+    EACH_LIVENESS_TEST,
+    QUICK_LIVENESS_TESTS,
+)
 from crosswind.nemesis.swarm import Swarm
 
 _ALL: tuple[Nemesis, ...] = (
