@@ -59,7 +59,8 @@ RUNS = (
 RUNS_IN_CONTAINERS = (*RUNS, DefaultRun("register", ("latency",), 12, 100))
 # Scenarios bring about what random faults seldom do. All of them would take a minute, so this run has the quick ones.
 SCENARIOS_RUN = DefaultRun("append", (QUICK_SCENARIOS.name,), None, 600)
-LIVENESS_RUN = DefaultRun("register", (QUICK_LIVENESS_TESTS.name,), None, 100)
+# This time limit gives each of the three tests one turn. A test takes as long as it needs.
+LIVENESS_RUN = DefaultRun("register", (QUICK_LIVENESS_TESTS.name,), 8, 100)
 # This fault takes the place of one that the cluster or the machine does not allow.
 FALLBACK = "kill"
 
