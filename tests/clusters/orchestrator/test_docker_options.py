@@ -89,7 +89,7 @@ def test_an_absent_engine_is_one_line_that_says_what_to_do() -> None:
 def test_the_local_cluster_never_asks_for_an_engine(cluster: tuple[str, ...]) -> None:
     code, lines = without_engine("-m", "nemesis", *cluster)
     assert code == 0
-    run_count = 7 if object_store.is_usable() else 6  # The run of jobs needs an object store.
+    run_count = 8 if object_store.is_usable() else 7  # The run of jobs needs an object store.
     assert sum("-local-s" in line for line in lines) == run_count
 
 
