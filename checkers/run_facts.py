@@ -184,7 +184,7 @@ class ReplicaFacts(TypedDict, total=False):
 
 
 class Liveness(TypedDict):
-    """What a Raft promises about progress. `pre_vote` and `check_quorum` are those of `crosswind.Raft`."""
+    """A Raft's guarantees of liveness. `pre_vote` and `check_quorum` are those of `crosswind.Raft`."""
 
     catch_up_s: float
     pre_vote: bool

@@ -41,7 +41,7 @@ for seed in itertools.count():
 
 @dataclass(frozen=True)
 class Cost:
-    """What one run has used. `memory_mb` is the largest sum of the resident memory of all its processes."""
+    """The resource usage of one run. `memory_mb` is the peak resident memory of all its processes together."""
 
     cpu_s: dict[str, float]
     wall_s: float

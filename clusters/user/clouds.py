@@ -18,7 +18,7 @@ MEASURED_WITHIN_S = 15.0
 
 @dataclass(frozen=True)
 class Clouds:
-    """Where the nodes stand. harness/planning/clouds.py reads this from a class and a run's options.
+    """The cloud of each node. harness/planning/clouds.py reads this from a class and a run's options.
 
     zones:          {node: its cloud}
     round_trips_ms: the distance of each pair of nodes, which is 0 within a cloud. Empty if no distance was asked for

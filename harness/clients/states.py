@@ -29,7 +29,7 @@ class WrongShape(Exception):
 
 
 class State(NamedTuple):
-    """What one node had applied at one moment. Most indices have a single part."""
+    """The applied state of one node at one moment. Most indices have a single part."""
 
     applied: tuple[int, ...]
     data: object

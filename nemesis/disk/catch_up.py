@@ -44,7 +44,7 @@ _HARMS = {
 
 @dataclass
 class _Progress:
-    """What the `catch-up` faults of one run have learned and tried. `turns` has an entry for each harm."""
+    """The state that the `catch-up` faults of one run share. `turns` has an entry for each harm."""
 
     survey: Survey | None = None
     has_result: bool = False  # whether a follower was hit, or a majority stalled

@@ -1,4 +1,4 @@
-"""What a Raft promises about progress, for the orchestrator and for any class with `raft`.
+"""Checks Raft's liveness, for the orchestrator and for any class with `raft`.
 
 periods.py    cuts a run into periods by its faults, and says in which of them progress is promised
 writes.py     a healthy majority acknowledges writes. The checker `availability` reports this

@@ -1,4 +1,4 @@
-"""What the messages add to the checker `progress`, which judges any system by what its clients saw."""
+"""Gives evidence from Raft's messages to the checker `progress`, which otherwise sees only the clients."""
 
 from __future__ import annotations
 

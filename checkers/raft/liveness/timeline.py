@@ -24,7 +24,7 @@ Act = Literal["stands", "leads", "follows"]
 
 
 class Sign(NamedTuple):
-    """What a node did at one time.
+    """One action of a node, with its progress at that time.
 
     reached:      the highest index that the node had shown by then
     commit_index: the highest index that was committed by then, at any node
