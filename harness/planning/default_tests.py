@@ -27,6 +27,10 @@ _RAFT_RATE = 30.0
 # CPU, and it ends at its first violation. At a lower rate than this, a short fault may meet no operation.
 _SLOW_PACE = 2.0
 _MIN_RATE = 15.0
+# A scenario is short, and may be the only test that shows its bug. So this many begin before the remaining long tests.
+# The other scenarios fill the cores while those end. A higher number finds more bugs early, but leaves the long tests
+# to end alone (benchmarks/scenarios).
+_EARLY_SCENARIOS = 20
 # {fault: its topic and its sentence}
 _BASICS: dict[str, tuple[Topic, str]] = {
     "partition": ("elections", "Cut links at random, first those of the leader."),
@@ -123,29 +127,46 @@ def _drafts(planner: Planner, workloads: Sequence[str], nodes: int | None) -> It
     workload = next((name for name in workloads if name not in planner.not_promised), workloads[0])
     settings = _settings_of_random_faults(planner)
 
-    if planner.declares_raft:
-        sentence = "Elect a leader and serve clients, without any fault."
-        short = {"time_limit_s": _NO_FAULT_S, "rate": _RAFT_RATE}
-        yield _Draft(NO_FAULT, sentence, "elections", workload, ("none",), short, is_basic=True)
+    basic_tests = []
     for usual_workload, (fault,) in usual_runs:
         topic, sentence = _BASICS[fault]
         name = f"{usual_workload}-{fault}" if len(workloads) > 1 else fault
-        yield _Draft(name, sentence, topic, usual_workload, (fault,), settings, is_basic=True)
-    if planner.declares_raft:
-        # These are short, and each may be the only one to show its bug. So they come before the other long tests.
-        # The two kinds take turns, since each begins with those that show the most.
-        for nemesis in filter(None, chain(*zip_longest(EACH_LIVENESS_TEST, EACH_SCENARIO))):
-            (scenario,) = nemesis.scenarios
-            yield _Draft(scenario.name, scenario.summary, scenario.topic, workload, (nemesis.name,))
-    if planner.declares_raft or planner.declares_state:
-        promised_workloads = [name for name in data_workloads if name not in planner.not_promised]
-        yield from _drafts_of_replicas(promised_workloads or [workload], has_state=planner.declares_state)
+        basic_tests.append(_Draft(name, sentence, topic, usual_workload, (fault,), settings, is_basic=True))
+    promised_workloads = [name for name in data_workloads if name not in planner.not_promised]
+    replica_tests = _drafts_of_replicas(promised_workloads or [workload], has_state=planner.declares_state)
     if not planner.declares_raft:
+        yield from basic_tests
+        if planner.declares_state:
+            yield from replica_tests
         return
 
+    sentence = "Elect a leader and serve clients, without any fault."
+    short = {"time_limit_s": _NO_FAULT_S, "rate": _RAFT_RATE}
+    yield _Draft(NO_FAULT, sentence, "elections", workload, ("none",), short, is_basic=True)
+    yield from (test for test in basic_tests if test.workload == workload)
+
+    steered_tests = list(_drafts_of_scenarios(workload))
+    yield from steered_tests[:_EARLY_SCENARIOS]
+    yield from (test for test in basic_tests if test.workload != workload)
+    yield from _drafts_of_further_faults(workload, settings, may_grow=nodes is None)
+    yield from replica_tests
+    yield from steered_tests[_EARLY_SCENARIOS:]
+
+
+def _drafts_of_scenarios(workload: str) -> Iterator[_Draft]:
+    """Yield the scenarios and the tests of liveness in turns, since each kind begins with those that show the most."""
+    for nemesis in filter(None, chain(*zip_longest(EACH_LIVENESS_TEST, EACH_SCENARIO))):
+        (scenario,) = nemesis.scenarios
+        yield _Draft(scenario.name, scenario.summary, scenario.topic, workload, (nemesis.name,))
+
+
+def _drafts_of_further_faults(
+    workload: str, settings: Mapping[str, Any], *, may_grow: bool
+) -> Iterator[_Draft]:
+    """Yield the random faults that only a Raft gets. may_grow: whether a test may choose the number of nodes"""
     sentence = "Cut the power of nodes at random, so that they lose what they have not synced."
     yield _Draft("power-off", sentence, "persistence", workload, ("power-off",), settings)
-    if nodes is None:
+    if may_grow:
         sentence = "Cut links among five nodes, where two are no majority."
         large = {**settings, "nodes": _LARGE_CLUSTER}
         yield _Draft("five-nodes", sentence, "elections", workload, ("partition",), large)

@@ -74,6 +74,14 @@ def test_the_basic_tests_come_first_and_each_scenario_has_a_test(defaults):
 
 
 @pytest.mark.slow
+def test_each_plain_fault_comes_before_the_scenarios_and_no_long_test_comes_last(defaults):
+    tests = defaults().tests
+    assert [test.plan.nemeses[0] for test in tests[1:5]] == ["partition", "pause", "kill", "latency"]
+    assert tests[5].plan.nemeses[0].startswith("raft-")
+    assert all(test.plan.nemeses[0].startswith("raft-") for test in tests[-10:])
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "left_out", "kept"),
     [
