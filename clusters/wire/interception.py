@@ -45,6 +45,9 @@ class Parcel:
     def reset_connection(self) -> None:
         self.interception.reset(self.connection)
 
+    def disconnect_caller(self) -> None:
+        self.interception.disconnect(self.connection, is_server=False)
+
     def disconnect_sender(self) -> None:
         self.interception.disconnect(self.connection, is_server=self.is_reply)
 

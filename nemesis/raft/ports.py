@@ -31,6 +31,9 @@ class Parcel(Protocol):
     def reset_connection(self) -> None:
         """Reset both ends of the parcel's connection. All parcels that wait on it are lost."""
 
+    def disconnect_caller(self) -> None:
+        """Reset only the end that has opened the connection. Requests that wait on it can still be released."""
+
     def disconnect_sender(self) -> None:
         """Reset only the sender's end of the connection. Its messages that wait there can still be released."""
 

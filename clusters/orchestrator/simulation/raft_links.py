@@ -42,8 +42,11 @@ class Parcel:
     def reset_connection(self) -> None:
         self.links.reset(self.messages[0].connection)
 
-    def disconnect_sender(self) -> None:
+    def disconnect_caller(self) -> None:
         self.links.forget(self.messages[0].connection)
+
+    def disconnect_sender(self) -> None:
+        self.disconnect_caller()
 
     def make_way(self, *, may_be_lost: bool) -> None:
         """Do nothing, because these nodes send their replies on other connections than their requests."""

@@ -61,6 +61,7 @@ def with_held_request(tmp_path, monkeypatch):
         ("release", "limits", []),
         ("reset_connection", "resets", [1]),
         ("disconnect_sender", "disconnects", [(1, False)]),
+        ("disconnect_caller", "disconnects", [(1, False)]),
     ],
 )
 def test_an_order_reaches_the_proxies_while_the_nodes_are_silent(with_held_request, action, key, expected):
