@@ -61,6 +61,10 @@ func (m *Machine) apply(command Command) any {
 }
 
 func (m *Machine) write(command Command) {
+	// A snapshot turns a missing value into null, so it must be null without a snapshot too.
+	if command.Value == nil {
+		command.Value = json.RawMessage("null")
+	}
 	m.Registers[command.Key] = Register{command.Value, m.Revision, command.TimeMs}
 }
 

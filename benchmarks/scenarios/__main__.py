@@ -10,8 +10,10 @@ mended        the tutorial's store without its bug
 slow          the same, with timers five times as slow
 containers    the same, on its Compose file with three clouds
 hashicorp     benchmarks/raft_store
+etcd-raft     benchmarks/etcd_raft_store
 bugs          each bug of bugs.py, with -x
 liveness      each bug of liveness_bugs.py, with -x
+mistakes      each mistake of benchmarks/etcd_raft_store/mistakes.py, with -x
 black-box     each safety bug of the orchestrator as a user's class, with -x, and then its correct code
 
 Other flags go to pytest; write them as one word, such as -n4. The runs and the screens are kept in build/scenarios.
@@ -25,10 +27,13 @@ import shutil
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from statistics import median
 
 from benchmarks.black_box import store as black_box
 from benchmarks.black_box.__main__ import SAFETY_BUGS
+from benchmarks.etcd_raft_store.build import build as build_on_etcd_raft
+from benchmarks.etcd_raft_store.mistakes import MISTAKES
 from benchmarks.planted_bugs import BUILD, CORRECT
 from benchmarks.raft_store import recorded
 from benchmarks.raft_store.__main__ import build as build_hashicorp
@@ -41,9 +46,10 @@ FOLDER = BUILD / "scenarios"
 PLANTED = {
     "bugs": {bug.scenario: [*bug.twin, *bug.edits] for bug in BUGS},
     "liveness": {bug.name: [*bug.twin, *bug.edits] for bug in LIVENESS_BUGS},
+    "mistakes": {mistake.name: list(mistake.edits) for mistake in MISTAKES},
 }
 USUAL_PARTS = ("orchestrator", "mended", "slow", "bugs")
-PARTS = (*USUAL_PARTS, "liveness", "containers", "hashicorp", "black-box")
+PARTS = (*USUAL_PARTS, "liveness", "containers", "hashicorp", "etcd-raft", "mistakes", "black-box")
 
 
 @dataclass(frozen=True)
@@ -71,10 +77,13 @@ def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
         case "hashicorp":
             build_hashicorp()
             yield Case(part, [f"--system={recorded.__file__}"], env={"PYTHONPATH": str(BUILD.parent)})
-        case "bugs" | "liveness":
+        case "etcd-raft":
+            yield Case(part, _store_on_etcd_raft(part, []))
+        case "bugs" | "liveness" | "mistakes":
+            store = _store_on_etcd_raft if part == "mistakes" else _store
             for name, edits in PLANTED[part].items():
                 if name in only or not only:
-                    yield Case(name, _store(name, edits), has_bug=True)
+                    yield Case(name, store(name, edits), has_bug=True)
         case "black-box":
             for name in (*SAFETY_BUGS, CORRECT):
                 if name in only or not only:
@@ -84,9 +93,18 @@ def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
 
 
 def _store(name: str, edits: Sequence[Edit], file: str = "minikv.py") -> list[str]:
+    return [f"--system={build(_fresh_folder(name), edits).with_name(file)}"]
+
+
+def _store_on_etcd_raft(name: str, edits: Sequence[Edit]) -> list[str]:
+    return [f"--system={build_on_etcd_raft(_fresh_folder(name), edits)}"]
+
+
+def _fresh_folder(name: str) -> Path:
+    """Remove the store that an earlier measurement has built, and return its folder."""
     folder = FOLDER / name / "store"
     shutil.rmtree(folder, ignore_errors=True)
-    return [f"--system={build(folder, edits).with_name(file)}"]
+    return folder
 
 
 def run_case(case: Case, seed: int, pytest_flags: Sequence[str]) -> Measurement:
@@ -105,7 +123,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--only", type=lambda text: text.split(","), default=[], metavar="BUGS")
     options, pytest_flags = parser.parse_known_args()
-    bug_names = [*PLANTED["bugs"], *PLANTED["liveness"], *SAFETY_BUGS, CORRECT]
+    bug_names = [*(name for bugs in PLANTED.values() for name in bugs), *SAFETY_BUGS, CORRECT]
     for given, known in ((options.parts, PARTS), (options.only, bug_names)):
         if unknown := set(given) - set(known):
             parser.error(f"{', '.join(unknown)}: expected some of {', '.join(known)}")
