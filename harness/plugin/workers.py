@@ -21,7 +21,7 @@ _WORKERS_PER_CORE = 2.5
 _WORKER_BYTES = 280_000_000
 _MAX_BYTES = 4_000_000_000
 # Containers take much CPU to start, and a Compose file may have many besides the nodes.
-_COMPOSE_WORKERS_PER_CORE = 1.0
+_COMPOSE_WORKERS_PER_CORE = 2.0
 _COMPOSE_WORKER_BYTES = 700_000_000
 # Other programs' use of the cores is measured for this long. They may soon end, so a share always counts as spare.
 _SAMPLE_S = 0.3
