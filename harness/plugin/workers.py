@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import math
 import re
-import time
 from collections.abc import Sequence
 
 from xdist.scheduler import LoadScheduling
 from xdist.workermanage import WorkerController
 
-from crosswind.clusters.machine.usage import Reading, read_machine
+from crosswind.clusters.machine.usage import read_machine
 from crosswind.harness.adapters.system import UserSystem
 from crosswind.harness.planning.default_tests import DefaultTest
 
@@ -23,22 +22,15 @@ _MAX_BYTES = 4_000_000_000
 # Containers take much CPU to start, and a Compose file may have many besides the nodes.
 _COMPOSE_WORKERS_PER_CORE = 2.0
 _COMPOSE_WORKER_BYTES = 700_000_000
-# Other programs' use of the cores is measured for this long. They may soon end, so a share always counts as spare.
-_SAMPLE_S = 0.3
-_MIN_SPARE_SHARE = 0.25
 
 
 def auto_worker_count(tests: Sequence[DefaultTest], keyword: str) -> int:
-    """Return the number for `-n auto` on this machine. keyword: the value of -k"""
-    before = read_machine()
-    time.sleep(_SAMPLE_S)
-    after = read_machine()
-    return worker_count(tests, spare_cores(before, after), after.free_bytes, keyword)
+    """Return the number for `-n auto` on this machine. keyword: the value of -k
 
-
-def spare_cores(before: Reading, after: Reading) -> float:
-    busy_cores = (after.busy_s - before.busy_s) / (after.at_s - before.at_s)
-    return max(after.cores - busy_cores, _MIN_SPARE_SHARE * after.cores)
+    Busy cores count too. Other programs may soon end, and until then the admission lets fewer tests begin.
+    """
+    machine = read_machine()
+    return worker_count(tests, machine.cores, machine.free_bytes, keyword)
 
 
 def worker_count(tests: Sequence[DefaultTest], cores: float, free_bytes: float, keyword: str = "") -> int:

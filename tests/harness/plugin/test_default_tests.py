@@ -8,11 +8,10 @@ from xml.etree import ElementTree
 import pytest
 
 from benchmarks.scenarios.bugs import BUGS, build
-from crosswind.clusters.machine.usage import Reading
 from crosswind.harness.planning.default_tests import default_tests
 from crosswind.harness.plugin.options import plans
 from crosswind.harness.plugin.unnamed_class import note_on_unnamed_class
-from crosswind.harness.plugin.workers import spare_cores, worker_count
+from crosswind.harness.plugin.workers import worker_count
 from crosswind.nemesis.raft.fault import EACH_SCENARIO
 from crosswind.reports.page.index import write_index
 from crosswind.reports.terminal.topics import rule_lines, topic_lines
@@ -111,11 +110,6 @@ def test_workers_follow_the_timers_the_memory_and_the_selection(defaults):
     assert 2 < worker_count(tests, 2, 16e9) < worker_count(defaults("failover_s = 5").tests, 2, 16e9)
     assert worker_count(tests, 64, 1.2e9) == 2
     assert worker_count(tests, 2, 16e9, "figure-eight") == 0
-
-
-@pytest.mark.parametrize(("busy_s", "expected"), [(0, 4), (2, 2), (4, 1)])
-def test_busy_cores_get_fewer_workers(busy_s, expected):
-    assert spare_cores(Reading(0, 4, 0, 0), Reading(1, 4, busy_s, 0)) == expected
 
 
 def test_the_screen_has_each_rule_once_and_rafts_first():
