@@ -49,6 +49,8 @@ _SAVE_BEGINS = "func (s *State) save() {\n"
 _SAVE_WITHIN_LOG = Edit(
     "state.go", _SAVE_BEGINS, _SAVE_BEGINS + "\ts.saved = min(s.saved, s.lastIndex()+1)\n"
 )
+_APPENDS_PROPOSAL = "\tentry.Term = r.term\n\tr.log = append(r.log, entry)\n"
+_SAVES_PROPOSAL = f"{_APPENDS_PROPOSAL}\tr.save()\n"
 _PROPOSE = "\ts.waiting[s.raft.propose(entry)] = done\n"
 _LOCAL_READ = """	if entry.Method == http.MethodGet && s.raft.log[s.raft.commitIndex].Term == s.raft.term {
 		defer s.raft.Unlock()
@@ -144,6 +146,14 @@ BUGS = (
         "follower-loses-power",
         "a follower acknowledges before its sync",
         [_WITH_WRITE, Edit("raft.go", _FIX.after, f"\tr.write()\n\tgo r.file.Sync()\n{_COMMIT}")],
+    ),
+    Bug(
+        "leader-loses-power",
+        "a leader counts itself before its sync",
+        [
+            _WITH_WRITE,
+            Edit("raft.go", _SAVES_PROPOSAL, f"{_APPENDS_PROPOSAL}\tr.write()\n\tgo r.file.Sync()\n"),
+        ],
     ),
     Bug(
         "late-append",

@@ -28,6 +28,8 @@ MOMENT_SHARE = 0.1
 STEP_MOMENTS = 1 / MOMENT_SHARE
 # A node stands for election at least twice in this many moments.
 _TWO_ELECTIONS = 4.0
+# A leader with check-quorum steps down by itself within this many moments.
+STEP_DOWN_MOMENTS = 5.0
 # New messages end a wait at once. Deliveries and clients' answers are noticed at this interval.
 _POLL_S = 0.01
 
@@ -263,10 +265,21 @@ class RaftCluster:
             is_heard = request.receiver == leader and request.kind == "vote"
             return request.number >= earlier_count and (is_heard or request.sender == leader)
 
+        has_ended = await self.watch_for(*CANDIDACY, where=ends_its_term, moments=STEP_DOWN_MOMENTS)
+        if not has_ended and self.sent("pre-vote"):
+            self._let_later_terms_refuse(leader)
         request = await self.expect(f"{leader} steps down", *CANDIDACY, where=ends_its_term)
+        self.cut("append", sender=leader)
         self.cut(*CANDIDACY, *BALLOTS)
         if request.receiver == leader:
             await self._until(lambda: request.parcel.state != "released", self._moment_s)
+
+    def _let_later_terms_refuse(self, leader: str) -> None:
+        """Let a leader learn a later term from a refusal, since nobody gets the pre-votes to stand against it."""
+        term = self.term_of(leader)
+        later_nodes = [node for node in self.nodes if self.term_of(node) > term]
+        self.release("append", sender=leader, where=lambda append: append.receiver in later_nodes)
+        self.release("append-reply", to=leader, where=lambda reply: not reply.body.success)
 
     # Nodes.
 

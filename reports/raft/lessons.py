@@ -223,6 +223,7 @@ LESSONS = {
         (
             Cause(_WRONG_COMPARISON, Clue.VOTE),
             Cause("nodes have lost acknowledged entries in a restart", Clue.ANY_RESTART),
+            Cause("a leader counts its own copy of an entry before it has synced it", Clue.ANY_RESTART),
             _UNCHECKED_PREVIOUS,
         ),
     ),

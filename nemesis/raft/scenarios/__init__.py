@@ -2,7 +2,7 @@
 
 votes.py     a term has one leader, because each node votes once, and only votes of that term count (5.2)
 logs.py      a leader has all committed entries, because a majority keeps them, and votes for no lesser log (5.3, 5.4)
-syncs.py     a majority keeps an entry, because a follower acknowledges it only after its sync (figure 2)
+syncs.py     a majority keeps an entry, because a node counts for it only after its sync (figure 2)
 old_terms.py a committed entry stays, because a leader counts replicas only for entries of its own term (5.4.2)
 repairs.py   logs that agree on an entry agree on all before it, because a replaced entry is gone for good (5.3)
 clients.py   a client gets an answer only from a node that still leads, and only for its own entry (8)
@@ -27,6 +27,7 @@ SCENARIOS = (
     Scenario.of(old_terms.figure_eight, topic="replication"),
     Scenario.of(old_terms.old_match, topic="replication"),
     Scenario.of(syncs.follower_loses_power, "power-off", topic="persistence"),
+    Scenario.of(syncs.leader_loses_power, "power-off", topic="persistence"),
     Scenario.of(logs.late_append, topic="replication"),
     Scenario.of(logs.deposed_append, topic="replication"),
     Scenario.of(logs.leads_again, topic="replication"),

@@ -1,6 +1,8 @@
-"""The scenario in which a follower could acknowledge an entry that is not on its disk (Raft's paper, figure 2)."""
+"""Scenarios in which a node could count for an entry that is not on its disk (Raft's paper, figure 2)."""
 
 from __future__ import annotations
+
+import asyncio
 
 from crosswind.nemesis.raft.cluster import CANDIDACY, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached
@@ -12,6 +14,8 @@ from crosswind.nemesis.raft.traffic import Sent
 STALL_MOMENTS = 5.0
 # The time in which a follower ends the work of earlier requests. With much more, it would stand for election.
 _IDLE_MOMENTS = 0.05
+# A leader whose sync waits may send no heartbeats, so its stall must be shorter than an election timeout.
+_LEADERS_STALL_MOMENTS = 0.5
 
 
 async def follower_loses_power(raft: RaftCluster) -> None:
@@ -44,6 +48,36 @@ async def follower_loses_power(raft: RaftCluster) -> None:
     await raft.wait_for_clients()
     await raft.start(ack.sender)
     await read_without_leader(raft, ack.receiver)
+
+
+async def leader_loses_power(raft: RaftCluster) -> None:
+    """Cut a leader's power just after it has committed an entry with only one follower.
+
+    If it counts itself before its own sync has ended, it and the other follower elect a leader that lacks the entry.
+    """
+    leader = raft.initial_leader
+    follower, other = raft.initial_followers
+    raft.cut("append", "snapshot", to=other)
+    raft.cut(*CANDIDACY)
+
+    await raft.stall_syncs(leader)
+    write = raft.write(leader)
+    await asyncio.wait([write], timeout=_LEADERS_STALL_MOMENTS * raft.moment_s)
+    if not write.done():
+        # The leader may wait for its sync. Only a power loss shows whether that sync saves the entry.
+        await raft.resume_syncs(leader)
+        await raft.finish(write)
+    raft.require("the leader acknowledges a write", write.done() and write.result())
+    await raft.expect(
+        "only one follower has the entry", "append-reply", sender=follower, where=raft.has_new_entry
+    )
+    # With the commit in a message, the finding names the rule, and not only what the client saw.
+    await raft.watch_for("append", where=lambda append: append.body.leader_commit > raft.last_index)
+
+    raft.isolate(follower)
+    await raft.crash(leader)
+    await raft.start(leader)
+    await read_without_leader(raft, follower)
 
 
 async def _send_entry_to_stalled_disk(raft: RaftCluster, follower: str) -> None:

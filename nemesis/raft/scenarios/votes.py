@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, Elected, RaftCluster
+import asyncio
+
+from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, STEP_DOWN_MOMENTS, Elected, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached, RuledOut
 from crosswind.nemesis.raft.scenarios.steps import has_own_entry, is_granted
 from crosswind.nemesis.raft.traffic import Sent
@@ -11,6 +13,8 @@ from crosswind.nemesis.raft.traffic import Sent
 MAX_ELECTIONS = 4
 # In a close race, two nodes stand within this share of a moment.
 _CLOSE_RACE = 0.4
+_SECOND_REQUEST = "a second candidate asks the restarted node in the same term"
+_NO_SECOND_CANDIDATE = "the restarted node refuses the pre-vote, so no second candidate stands"
 
 
 async def voter_restarts(raft: RaftCluster) -> None:
@@ -20,7 +24,15 @@ async def voter_restarts(raft: RaftCluster) -> None:
     """
     first = await _elect_without_old_leader(raft)
     raft.isolate(first.leader)
-    await _ask_after_restart(raft, first.voter, first.term)
+    if await _ask_after_restart(raft, first.voter, first.term):
+        return
+    try:
+        await _ask_with_earlier_pre_vote(raft, first)
+    except NotReached as miss:
+        raise RuledOut(
+            f"{_NO_SECOND_CANDIDATE}, unless it has got its pre-vote before the restart; the nodes' timing"
+            " prevented that here, so a vote that is not saved may stay hidden"
+        ) from miss
 
 
 async def winner_restarts(raft: RaftCluster) -> None:
@@ -31,6 +43,8 @@ async def winner_restarts(raft: RaftCluster) -> None:
     first = await _elect_without_old_leader(raft)
     raft.isolate(first.voter)
     reply = await _ask_after_restart(raft, first.leader, first.term)
+    if reply is None:
+        raise RuledOut(_NO_SECOND_CANDIDATE)
     if is_granted(reply):
         return
 
@@ -64,7 +78,7 @@ async def voter_hears_leader(raft: RaftCluster) -> None:
     raft.cut("append", "snapshot", to=voter)
     await raft.commit(raft.initial_leader)
     await raft.pause(voter)  # Otherwise it would spend its vote on itself.
-    await raft.depose(raft.initial_leader)
+    await _depose_beside_paused_voter(raft, voter)
 
     raft.cut("append", "snapshot")
     raft.hold("vote", to=voter)
@@ -129,9 +143,21 @@ async def _elect_without_old_leader(raft: RaftCluster) -> Elected:
     return elected
 
 
-async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent:
-    """Restart a node that has voted in this term, and let a second candidate ask it. Return its reply.
+async def _depose_beside_paused_voter(raft: RaftCluster, voter: str) -> None:
+    """Depose the leader. Without check-quorum, that takes a candidate, which may need the voter's pre-vote."""
+    try:
+        async with asyncio.timeout(STEP_DOWN_MOMENTS * raft.moment_s):
+            await raft.depose(raft.initial_leader)
+    except TimeoutError:
+        if raft.sent("pre-vote"):
+            await raft.resume(voter)
+        await raft.depose(raft.initial_leader)
 
+
+async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent | None:
+    """Restart a node that has voted in this term, and let a second candidate ask it.
+
+    Return its reply, or None if it refuses the pre-vote.
     A held request would die with the voter's connections. So the second candidate is the old leader, which has been
     down since the term before, and now stands for the same term.
     """
@@ -149,19 +175,65 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent:
         # Some nodes connect only at their start, and rarely try again.
         await raft.start(voter, rival)
 
-    step = "a second candidate asks the restarted node in the same term"
     raft.release(*BALLOTS, sender=voter, to=rival)
-    request = await raft.expect(step, *CANDIDACY, sender=rival, to=voter)
-    raft.require(step, request.term <= term)
+    request = await raft.expect(_SECOND_REQUEST, *CANDIDACY, sender=rival, to=voter)
+    raft.require(_SECOND_REQUEST, request.term <= term)
     if request.kind == "pre-vote":
-        pre_vote = await raft.answer(step, request)
+        pre_vote = await raft.answer(_SECOND_REQUEST, request)
         if not is_granted(pre_vote):
-            raft.require(step, pre_vote.body.term <= term)
-            raise RuledOut("the restarted node refuses the pre-vote, so no second candidate stands")
-        request = await raft.expect(step, "vote", sender=rival, to=voter)
-    reply = await raft.answer(step, request)
-    raft.require(step, request.term == term and reply.body.term <= term)
-    await raft.watch_for("append", sender=rival, where=lambda append: append.term == term)
+            raft.require(_SECOND_REQUEST, pre_vote.body.term <= term)
+            return None
+        request = await raft.expect(_SECOND_REQUEST, "vote", sender=rival, to=voter)
+    return await _deliver_second_request(raft, request, term)
+
+
+async def _ask_with_earlier_pre_vote(raft: RaftCluster, first: Elected) -> None:
+    """Hold the next election, in which the voter grants both pre-votes before it votes and restarts.
+
+    A voter that has saved its term refuses every later pre-vote for that term, even if it has forgotten its vote.
+    """
+    winner, _, voter = first
+    rival = raft.initial_leader
+    # A candidate soon gives up a pre-vote. So both timers expire in a pause, and each node stands when it is needed.
+    await raft.pause(rival)
+    await raft.crash(winner)
+    await raft.start(winner)
+    await raft.pause(winner)
+    await raft.wait(2)
+
+    is_new = raft.from_now()
+    raft.release("pre-vote", sender=rival, to=voter)
+    raft.hold("pre-vote-reply", to=rival, where=is_granted)
+    await raft.resume(rival)
+    pre_vote = await raft.expect(
+        "the voter grants the second candidate's pre-vote", "pre-vote-reply", to=rival, where=is_granted
+    )
+
+    raft.release(*CANDIDACY, sender=winner, to=voter)
+    raft.release(*BALLOTS, sender=voter, to=winner)
+    await raft.resume(winner)
+    append = await raft.expect(
+        "the first candidate wins",
+        "append",
+        sender=winner,
+        where=lambda append: is_new(append) and append.term > first.term,
+    )
+    raft.isolate(winner)
+
+    await raft.crash(voter)
+    await raft.start(voter)
+    await raft.deliver("the pre-vote arrives after the restart", pre_vote)
+    request = await raft.watch_for("vote", sender=rival, to=voter, where=is_new, moments=2)
+    if request is None:
+        raise NotReached(_SECOND_REQUEST)
+    await _deliver_second_request(raft, request, append.term)
+
+
+async def _deliver_second_request(raft: RaftCluster, request: Sent, term: int) -> Sent:
+    """Return the voter's reply, once the second candidate has had the time to lead with it."""
+    reply = await raft.answer(_SECOND_REQUEST, request)
+    raft.require(_SECOND_REQUEST, request.term == term and reply.body.term <= term)
+    await raft.watch_for("append", sender=request.sender, where=lambda append: append.term == term)
     return reply
 
 

@@ -22,8 +22,6 @@ from crosswind.system.loading import word_of
 RULED_OUT = {
     "figure-eight": "a new leader sends older entries together",
     "old-match": "a new leader sends older entries together",
-    "voter-restarts": "the restarted node refuses the pre-vote",
-    "voter-loses-power": "the restarted node refuses the pre-vote",
     "winner-restarts": "the restarted node refuses the pre-vote",
 }
 
