@@ -68,6 +68,8 @@ class Hashicorp:
             fields["Entries"] = list(map(_fields, fields["Entries"]))
             for entry in fields["Entries"]:
                 entry["Type"] = _ENTRY_TYPES.get(entry.get("Type"), "")
+        if self._prefix:  # A system with several groups may give each a prefix of its own.
+            fields["group"] = int.from_bytes(self._prefix)
         self._is_in_snapshot = name == "InstallSnapshot"
         self._request_count += 1
         self._unanswered.append((name, self._request_count))

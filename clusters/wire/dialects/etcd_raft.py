@@ -95,7 +95,12 @@ def _find(value: object, envelope: Fields, depth: int) -> list[Fields]:
     parts = _numbered(value) if isinstance(value, bytes) else value
     if not isinstance(parts, Mapping):
         return []
-    labels = {name: part for name, part in parts.items() if name != STATUS and _is_label(part)}
+    # A short message is no label. Otherwise the names of the labels inside it would depend on its length.
+    labels = {
+        name: part
+        for name, part in parts.items()
+        if name != STATUS and _is_label(part) and not _find(part, {}, depth + 1)
+    }
     # Each level of an envelope counts its fields from 1.
     envelope = envelope | {f"{name}_{depth}" if name in envelope else name: labels[name] for name in labels}
     return [message for part in parts.values() for message in _find(part, envelope, depth + 1)]
@@ -110,14 +115,29 @@ def _as_message(value: object) -> Fields | None:
             value = parse_message(value)
     except ValueError:
         return None
-    if not isinstance(value, Mapping) or len(value) < len(_FIELDS):
+    if not isinstance(value, Mapping):
         return None
-    message = _renamed(value)
+    message = _with_zeros(_renamed(value))
     if not (message.keys() >= _FIELDS and message["type"] in _CALLS and message["to"]):
         return None
     # A forwarded proposal has no term, and may even return to its sender.
     is_between_peers = message["term"] and message["from"] not in (0, message["to"])
     return message if is_between_peers or _CALLS[message["type"]] is None else None
+
+
+def _with_zeros(message: Fields) -> Fields:
+    """Complete a message in protobuf's own JSON, which leaves out zeros, and writes numbers as text.
+
+    Only the name of its type tells such a message from other objects.
+    """
+    message_type = message.get("type")
+    if not (isinstance(message_type, str) and message_type in _CALLS):
+        return message
+    numbers = {name: message.get(name, 0) for name in _FIELDS - {"type"}}
+    return message | {
+        name: int(value) if isinstance(value, str) and value.isdecimal() else value
+        for name, value in numbers.items()
+    }
 
 
 def _numbered(data: bytes) -> Fields:

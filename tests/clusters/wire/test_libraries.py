@@ -134,6 +134,33 @@ def test_a_group_that_does_not_exist_is_refused_with_those_that_do():
         two_groups(fields={"envelope.1": "group"}, group=9).recorder.check_confirmed()
 
 
+def test_a_group_keeps_its_field_in_a_batch_of_one_short_message():
+    wire = Wire(Raft(fields={"envelope.1": "group"}, group=7))
+    for group, leader in ((7, "a"), (8, "c")):
+        lead(wire, leader, wrap=lambda data, group=group: protobuf({1: [protobuf({1: group, 2: data})]}))
+    assert validities(wire) == {"yes"}
+
+
+def test_a_prefix_tells_the_groups_of_hashicorps_transport_apart():
+    ((_, request), *replies) = FORMATS["hashicorp-byte"][1]
+
+    def two_prefixes(raft):
+        return (
+            Wire(raft).carry([(False, request), *replies]).carry([(False, b"\x0c" + request[1:]), *replies])
+        )
+
+    assert "several Raft groups" in two_prefixes(Raft()).transcript.refusal
+    assert two_prefixes(Raft(group=12)).bodies == Wire(Raft()).carry(FORMATS["hashicorp-byte"][1]).bodies
+
+
+def test_protobufs_json_is_read_without_its_zeros():
+    vote = {"type": "MsgVote", "to": "2", "from": "1", "term": "2", "index": "5", "logTerm": "1"}
+    granted = {"type": "MsgVoteResp", "to": "1", "from": "2", "term": "2"}
+    wire = Wire(Raft()).carry(posted(json.dumps(vote).encode()), "a", "b")
+    wire.carry(posted(json.dumps(granted).encode()), "b", "a")
+    assert wire.bodies == [RequestVote(2, 5, 1), RequestVoteReply(2, True)]
+
+
 def test_a_counter_in_the_envelope_is_no_group():
     wire = Wire(Raft())
     assert validities(lead(wire, wrap=lambda data: protobuf({1: wire.now_ns, 4: data}))) == {"yes"}
