@@ -98,8 +98,16 @@ def _is_imposed(failover: tuple[int, int], faults: Sequence[FaultWindow], voters
     overlapping = [
         fault for fault in faults if fault.inject_ns < end_ns and (fault.healed_ns or end_ns) > start_ns
     ]
-    stopped = {node for fault in overlapping if fault.does.outage for node in fault.nodes if node in voters}
-    return 2 * len(stopped) >= len(voters) or any(fault.does.is_scenario for fault in overlapping)
+    if any(fault.does.is_scenario for fault in overlapping):
+        return True
+
+    outages = [fault for fault in overlapping if fault.does.outage]
+
+    def stopped_at(time_ns: int) -> set[str]:
+        in_force = [fault for fault in outages if fault.inject_ns <= time_ns < (fault.healed_ns or end_ns)]
+        return {node for fault in in_force for node in fault.nodes if node in voters}
+
+    return any(2 * len(stopped_at(fault.inject_ns)) >= len(voters) for fault in outages)
 
 
 class _Progress:

@@ -65,5 +65,11 @@ def test_a_failover_without_a_majority_is_counted_but_not_timed():
     assert "none; not timed: 1 " in how_long([measured], 200)[-2]
 
 
+def test_a_failover_is_timed_if_its_two_kills_never_overlap():
+    lines = [*FIRST, *replicate("b", 2, 2, 20_580, c=20_600)]
+    kills = [*fault(0, "kill", ["a"], 600, 6_000), *fault(1, "kill", ["b"], 12_000, 18_000)]
+    assert how_long([times_in(lines, faults=kills)], 200)[-2].endswith("1 OVER THE LIMIT")
+
+
 def test_an_incomplete_recording_has_no_times():
     assert times_in([*FIRST, Gap(0, "TLS")]) is None
