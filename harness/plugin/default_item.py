@@ -58,12 +58,17 @@ class DefaultItem(RunItem):
 
     def _run_until_decided(self, runs: Path) -> Result:
         __tracebackhide__ = True
+        earlier_reasons = []
         for _ in range(MAX_RUNS):
             result = self._run_as_basis(runs) if self._test.name == NO_FAULT else self._run_on_basis(runs)
             with internal_errors_named():
                 outcome = outcome_of(self._test, result)
-            if outcome.ending != words.OUTCOME[Validity.VACUOUS] or self._stopped.exists():
+            if outcome.ending == SKIPPED or not _lacks_only_luck(result) or self._stopped.exists():
                 break
+            earlier_reasons.append(outcome.reason)
+        if earlier_reasons and result.validity is Validity.YES:
+            reason = f"on cluster {len(earlier_reasons) + 1}, after a vacuous run: {earlier_reasons[-1]}"
+            outcome = msgspec.structs.replace(outcome, reason=reason)
         _record(self, outcome)
         if outcome.ending == SKIPPED:
             pytest.skip(outcome.reason)
@@ -139,6 +144,17 @@ def outcome_of(test: DefaultTest, result: Result) -> Outcome:
         if step := _evidence(run, "not_reached"):
             reason = f"did not reach the step: {step}"
     return msgspec.structs.replace(outcome, reason=hide(words.readable(reason)))
+
+
+def _lacks_only_luck(result: Result) -> bool:
+    """Return whether a run is vacuous because of its faults or its load, which may go better on another cluster.
+
+    If these were as planned and a checker still had nothing to judge, the cause is in the system.
+    """
+    lacks_coverage = any(
+        verdict.checker == "coverage" and verdict.valid is Validity.VACUOUS for verdict in result.verdicts
+    )
+    return lacks_coverage and result.validity is Validity.VACUOUS
 
 
 def _evidence(run: Run, key: str) -> str | None:

@@ -381,6 +381,8 @@ def _add_default_tests(chosen: Selection, system: str, fields: dict[str, Any]) -
     from crosswind.harness.planning.plan import subject
 
     defaults = default_tests(system, **fields)
+    if not defaults.tests:
+        raise PlanError(f"no default test can run, since {defaults.left_out[0].reason}; name a --workload")
     chosen.plans += [test.plan for test in defaults.tests]
     if subject(system).declares_raft:
         chosen.of_raft.tests += defaults.tests

@@ -158,6 +158,14 @@ def test_pytest_says_if_it_tests_the_orchestrator_beside_a_class(pytester):
 
 
 @pytest.mark.slow
+def test_a_class_that_excludes_every_test_is_refused(pytester):
+    pytester.makepyfile(store=f"{CLASS}\n    not_promised = ('append', 'register')\n")
+    done = pytester.runpytest_subprocess("-m", "nemesis", "--system=store.py")
+    assert done.ret == pytest.ExitCode.USAGE_ERROR
+    assert "no default test can run" in done.stderr.str()
+
+
+@pytest.mark.slow
 def test_a_cluster_that_does_not_start_is_reported_once(pytester):
     pytester.makepyfile(store=CLASS)
     done = pytester.runpytest_subprocess("-m", "nemesis", "--system=store.py", "-n2")
