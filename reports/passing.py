@@ -83,6 +83,8 @@ def conditions(run: Run) -> str:
     parts = [f"{nodes} {place}"]
     if measured_ms := facts.get("round_trips_ms"):
         trips = ", ".join(f"{clouds} {trip_ms:.0f} ms" for clouds, trip_ms in measured_ms.items())
+        if undelayed := facts.get("undelayed"):
+            trips += f"; not for traffic that `harmless` lets go around the links: {', '.join(undelayed)}"
         parts.append(f"with measured round trips between clouds ({trips})")
     elif plan.get("round_trip_ms"):
         parts.append(f"with round trips of {plan['round_trip_ms']} ms between clouds")

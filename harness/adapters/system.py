@@ -553,6 +553,8 @@ class UserSystem(System[Described]):
         if cluster.measured_round_trips_ms:
             facts["clouds"] = dict(cluster.zones)
             facts["round_trips_ms"] = cluster.measured_round_trips_ms
+            if harmless := cluster.description.harmless:
+                facts["undelayed"] = [harmless] if isinstance(harmless, str) else list(harmless)
         return facts
 
     def clients(self, cluster: Described) -> UserClients:
