@@ -169,6 +169,15 @@ class ReplicaDifference(TypedDict):
     sides: list[ReplicaSide]
 
 
+class ReplicaStandstill(TypedDict):
+    """The replicas that have applied nothing in the end, although another had already reached the index `goal`."""
+
+    indices: dict[str, str]  # {node: its index}
+    goal: str
+    since_ns: int
+    until_ns: int
+
+
 class ReplicaFacts(TypedDict, total=False):
     """The result of comparing what the class's `state` returns."""
 
@@ -178,6 +187,7 @@ class ReplicaFacts(TypedDict, total=False):
     index_grew: bool
     data_changed: bool
     difference: ReplicaDifference
+    standstill: ReplicaStandstill
     problems: dict[str, str]  # {node: why it last gave no state}
     missed_at_end: list[str]
     unusable: str  # why the method is taken for one with another purpose
@@ -219,6 +229,8 @@ class RunFacts(TypedDict, total=False):
     liveness: Liveness  # only of a Raft
     clouds: dict[str, str]  # {node: its cloud}, if a user's system ran with a distance
     round_trips_ms: dict[str, float]  # as measured between each two of these clouds, such as "aws-gcp"
+    missed_snapshot_calls: list[str]  # the rare disk calls at which `snapshot-kill` has hit no node
+    undelayed: list[str]  # the class's `harmless`, whose traffic may avoid that distance
     started_ns: int  # when the first start of a user's nodes began
     # The faults.
     nemeses: list[str]  # as they were planned

@@ -67,6 +67,7 @@ _ABOUT_TIMING = frozenset(
         "no-recovery",
         "node-stuck",
         "never-caught-up",
+        "replica-stands-still",
         "unanswered",
         "node-died",
         "no-leader",

@@ -67,6 +67,7 @@ _NAMES = {
     "Without a fault, a leader keeps its term": "elections-repeat leader-disturbed",
     "Every node serves again once the faults are over": "node-stuck no-recovery",
     "A follower that was behind catches up": "never-caught-up catch-up",
+    "Every replica applies the committed entries": "replica-stands-still",
     "All nodes come to agree about the members": "members-disagree members",
     "Memory does not grow with the number of requests": "memory-leak",
     "Processes end only when a fault ends them": "node-died unexpected-exit exits",

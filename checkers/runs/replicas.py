@@ -10,13 +10,16 @@ from collections.abc import Sequence
 
 from crosswind._raft_messages import InstallSnapshot
 from crosswind.checkers.history import History
-from crosswind.checkers.run_facts import ReplicaDifference, ReplicaFacts, ReplicaSide
+from crosswind.checkers.host import TOO_SLOW, lag_within
+from crosswind.checkers.run_facts import ReplicaDifference, ReplicaFacts, ReplicaSide, ReplicaStandstill
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed, seconds
 
 NAME = "replicas"
 KIND = "replicas-differ"
+STANDSTILL = "replica-stands-still"
 _MAX_FAULTS_NAMED = 3
+_LASTING_HARMS = frozenset({"data", "members"})
 
 
 def why_not_compared(history: History) -> str | None:
@@ -33,7 +36,7 @@ def why_not_compared(history: History) -> str | None:
 
 
 def replicas(history: History) -> Verdict:
-    """Check that no two states differed at the same index, and that some were compared."""
+    """Check that no two states differed at the same index, that some were compared, and that none stood still."""
     facts = history.facts.get("replicas")
     if facts is None:
         return conclude(NAME, "", vacuous=["the system's class has no method `state`"])
@@ -50,6 +53,8 @@ def replicas(history: History) -> Verdict:
             warnings.append(f"not judged, since {damage} had changed a node's files: {message}")
         else:
             anomalies.append(Anomaly(KIND, message, time_ns=time_ns))
+    elif (standstill := facts.get("standstill")) and standstill["indices"]:
+        return _judge_standstill(history, standstill, summary)
     elif reason := _why_vacuous(facts):
         vacuous.append(reason)
     else:
@@ -57,6 +62,23 @@ def replicas(history: History) -> Verdict:
             problem = facts.get("problems", {}).get(node, "no other state had its index")
             warnings.append(f"the `state` of {node} was not compared at the end: {problem}")
     return conclude(NAME, summary, anomalies=anomalies, vacuous=vacuous, warnings=warnings)
+
+
+def _judge_standstill(history: History, standstill: ReplicaStandstill, summary: str) -> Verdict:
+    since_ns = standstill["since_ns"]
+    until_ns = standstill["until_ns"]
+    nodes = listed([f"{node} stayed at index {index}" for node, index in standstill["indices"].items()])
+    message = (
+        f"{nodes} for {seconds(until_ns - since_ns)} (catch_up_s) after the faults, although another node had applied"
+        f" index {standstill['goal']} before the last writes"
+    )
+    for fault in history.faults():
+        if _LASTING_HARMS.intersection(fault.does.harms):
+            warning = f"not judged, since {fault.nemesis} may have left a node out for good: {message}"
+            return conclude(NAME, summary, warnings=[warning])
+    if lag_within(history.lag, since_ns, until_ns) > (until_ns - since_ns) / 2:
+        return conclude(NAME, summary, unknown=[f"{TOO_SLOW}: {message}"], evidence={"host_too_slow": True})
+    return conclude(NAME, summary, anomalies=[Anomaly(STANDSTILL, message, time_ns=until_ns)])
 
 
 def _summary(history: History, facts: ReplicaFacts) -> str:
@@ -124,6 +146,8 @@ def _name(side: ReplicaSide, sides: Sequence[ReplicaSide]) -> str:
     """Name a node, and if it disagrees with itself, the time."""
     for other in sides:
         if other["node"] == side["node"] and other["group"] != side["group"]:
+            if side["boot"] == other["boot"]:
+                return f"{side['node']} {'at first' if side['time_ns'] < other['time_ns'] else 'later'}"
             when = "before" if side["boot"] < other["boot"] else "after"
             return f"{side['node']} {when} its restart"
     return side["node"]

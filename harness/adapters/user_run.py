@@ -107,6 +107,7 @@ class UserPhases:
         return cast(RunFacts, await self._cluster.traffic())
 
     async def catch_up(self) -> RunFacts:
+        await self._replicas.before_last_writes()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._around.catch_up())
             group.create_task(self._wait_for_followers())

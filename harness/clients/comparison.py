@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from crosswind.checkers.run_facts import ReplicaFacts, ReplicaSide
-from crosswind.harness.clients.states import State, first_difference
+from crosswind.harness.clients.states import State, first_difference, shown_index
 
 # How many states of each node are kept, for a node that reaches their index later. Each costs its size in memory.
 KEPT_STATES = 3
@@ -57,7 +57,7 @@ class Comparison:
                 self.facts["index_grew"] = True
             if sample.state.data != previous.state.data:
                 self.facts["data_changed"] = True
-            if sample.boot == previous.boot and sample.state.applied == previous.state.applied:
+            if sample.boot == previous.boot and sample.state == previous.state:
                 recent.pop()
         recent.append(sample)
 
@@ -102,5 +102,5 @@ class Comparison:
                     "restarts": sample.boot - (agreed.boot if agreed else 1),
                 }
             )
-        index = "/".join(map(str, samples[0].state.applied))
+        index = shown_index(samples[0].state.applied)
         self.facts["difference"] = {"index": index, "key": key, "sides": sides}

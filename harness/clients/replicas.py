@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from crosswind._polling import until
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.clients.client import describe
 from crosswind.harness.clients.comparison import Comparison, Sample
 from crosswind.harness.clients.load import Load
-from crosswind.harness.clients.states import WrongShape, state_of
+from crosswind.harness.clients.states import WrongShape, shown_index, state_of
 from crosswind.harness.clock import now_s
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.states import serving
@@ -28,6 +29,13 @@ _STATE_TIMEOUT_S = 30.0
 _HELPER = "the class calls `self.state` itself, so it counts as a helper; give such a helper another name"
 
 
+class _Goal(NamedTuple):
+    """The highest index of any replica after the faults, and how many writes had succeeded until then."""
+
+    applied: tuple[int, ...]
+    write_count: int
+
+
 class Replicas:
     """Implements the protocol of the same name in nemesis/in_force.py. Without `state`, it only steers the load."""
 
@@ -38,6 +46,11 @@ class Replicas:
         self._comparison = Comparison()
         self._facts = self._comparison.facts
         self._nodes_without_replica: set[str] = set()  # `state` has last returned None for these.
+        self._has_raised = False
+        self._indices: dict[
+            str, tuple[int, ...]
+        ] = {}  # of the nodes that gave a state in the last comparison
+        self._goal: _Goal | None = None
         self._compared_heals = 0  # How many faults had ended before the last comparison.
         self.catch_up_s = cluster.options.catch_up_s
 
@@ -60,11 +73,11 @@ class Replicas:
         self._load.facts["replicas"] = self._facts
 
     async def before_faults(self) -> None:
-        """Compare the replicas, or give `state` up if no node has answered with an index and data."""
+        """Compare the replicas, or give `state` up if its answers show that it has another purpose."""
         if self._state is None:
             return
         await self._compare_once()
-        if self._facts["agreed"]:
+        if self._facts["agreed"] or self._has_raised:
             self._load.observers.append(self._beside_load)
         else:
             problem = next(iter(self._facts.get("problems", {}).values()), "it returned None for each node")
@@ -78,13 +91,52 @@ class Replicas:
             await stop.wait()
             following.cancel()
 
+    async def before_last_writes(self) -> None:
+        """Note the index that all replicas must reach. Some learn of a commit only with the next write."""
+        await self._compare_once()
+        if self._indices:
+            self._goal = _Goal(max(self._indices.values()), self._write_count())
+
     async def at_end(self, *, recovered: bool) -> None:
         if self._state is not None:
+            if recovered and self._goal and self._write_count() > self._goal.write_count:
+                await self._wait_for_goal(self._goal.applied)
             within_s = min(self.catch_up_s, _LAST_COMPARISON_S) if recovered else 0.0
             compared = await self.compare(within_s if len(self._facts["agreed"]) > 1 else 0.0)
             self._facts["missed_at_end"] = sorted(
                 set(self._cluster.nodes) - self._nodes_without_replica - compared
             )
+
+    async def _wait_for_goal(self, goal: tuple[int, ...]) -> None:
+        """Wait until each replica has reached an index, and record those that have stood still below it."""
+        started_ns = self._load.recorder.now_ns()
+        await self._compare_once()
+        # The index of a node that has never agreed with another may count something else.
+        standing = {
+            node: index
+            for node, index in self._indices.items()
+            if index < goal and self._facts["agreed"][node]
+        }
+
+        async def have_all_moved() -> bool:
+            await self._compare_once()
+            for node, index in list(standing.items()):
+                if self._indices.get(node, index) != index:
+                    del standing[node]
+            return not standing or self.differ
+
+        if not standing or await until(
+            have_all_moved, self.catch_up_s, _POLL_S, what="the replicas to apply"
+        ):
+            return
+        self._facts["standstill"] = {
+            "indices": {
+                node: shown_index(index) for node, index in standing.items() if node in self._indices
+            },
+            "goal": shown_index(goal),
+            "since_ns": started_ns,
+            "until_ns": self._load.recorder.now_ns(),
+        }
 
     async def compare(self, within_s: float) -> set[str]:
         compared: set[str] = set()
@@ -108,10 +160,10 @@ class Replicas:
 
     async def write_many(self, count: int, within_s: float) -> int:
         loads = self._load.loads
-        count_before = sum(load.write_count for load in loads)
+        count_before = self._write_count()
 
         def written() -> int:
-            return sum(load.write_count for load in loads) - count_before
+            return self._write_count() - count_before
 
         for load in loads:
             load.hurries = True
@@ -121,6 +173,9 @@ class Replicas:
             for load in loads:
                 load.hurries = False
         return written()
+
+    def _write_count(self) -> int:
+        return sum(load.write_count for load in self._load.loads)
 
     async def _follow_faults(self) -> None:
         recorder = self._load.recorder
@@ -155,8 +210,9 @@ class Replicas:
 
     async def _compare_once(self) -> set[str]:
         heals = self._load.recorder.heals
-        samples = await asyncio.gather(*map(self._sample, self._nodes_to_ask()))
-        compared = self._comparison.add([sample for sample in samples if sample])
+        samples = list(filter(None, await asyncio.gather(*map(self._sample, self._nodes_to_ask()))))
+        self._indices = {sample.node: sample.state.applied for sample in samples}
+        compared = self._comparison.add(samples)
         if compared and heals > self._compared_heals:
             self._compared_heals = heals
             self._facts["after_faults"] = self._facts.get("after_faults", 0) + 1
@@ -181,8 +237,12 @@ class Replicas:
                     self._nodes_without_replica.add(name)
                     return None
                 states.append(await asyncio.to_thread(state_of, answer))
+        except WrongShape as error:
+            problems[name] = str(error)
+            return None
         except Exception as error:  # A node may fail in any way. The verdict names one that never answers.
-            problems[name] = str(error) if isinstance(error, WrongShape) else hide(describe(error))
+            self._has_raised = True
+            problems[name] = hide(describe(error))
             return None
 
         self._nodes_without_replica.discard(name)

@@ -7,6 +7,7 @@ import math
 import re
 from collections.abc import Mapping, Sequence, Set
 from enum import Enum
+from itertools import takewhile
 from typing import Any, NamedTuple
 
 from crosswind.checkers.words import count
@@ -48,12 +49,17 @@ def state_of(answer: object) -> State:
     return State(parts, _copy(data))
 
 
+def shown_index(applied: Sequence[int]) -> str:
+    return "/".join(map(str, applied))
+
+
 def _copy(value: object) -> object:
     """Copy a value into dicts and lists, so that a class may reuse its own."""
     if value is None or isinstance(value, str | int | bytes | Enum):
         return value
     if dataclasses.is_dataclass(value):
-        value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+        names = [field.name for field in dataclasses.fields(value) if field.compare]
+        value = {name: getattr(value, name) for name in names}
     if isinstance(value, Mapping):
         return {key: _copy(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
@@ -83,7 +89,7 @@ def first_difference(states: Sequence[Any]) -> tuple[str, list[str]]:
         values = [value.get(key, _Mark.MISSING) for value in values]
 
     names = [key.decode(errors="replace") if isinstance(key, bytes) else str(key) for key in path]
-    return _show_path(names), [_show_value(value, names) for value in values]
+    return _show_path(names), _from_difference([_show_value(value, names) for value in values])
 
 
 def _agree_at(key: object, dicts: Sequence[dict[object, object]]) -> bool:
@@ -112,7 +118,16 @@ def _show_value(value: object, names: Sequence[str]) -> str:
         return count(len(value), "key" if isinstance(value, dict) else "element")
     if any(is_secret_field(name, str(value), table=name) for name in names):
         return HIDDEN
-    return _shortened(hide(repr(value)), _MAX_SHOWN)
+    return hide(repr(value))
+
+
+def _from_difference(texts: Sequence[str]) -> list[str]:
+    """Shorten texts, so that each still shows the first place at which they differ."""
+    columns = zip(*texts, strict=False)
+    common_length = sum(1 for _ in takewhile(lambda column: len(set(column)) == 1, columns))
+    if common_length >= _MAX_SHOWN and len(set(texts)) > 1:
+        texts = [f"…{text[common_length - _MAX_SHOWN // 3 :]}" for text in texts]
+    return [_shortened(text, _MAX_SHOWN) for text in texts]
 
 
 def _shortened(text: str, length: int) -> str:

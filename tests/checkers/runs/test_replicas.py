@@ -2,6 +2,7 @@
 
 import gc
 import json
+from dataclasses import dataclass, field
 
 import pytest
 
@@ -48,6 +49,36 @@ def test_a_node_is_compared_with_itself_before_its_restart():
     history = compared([sample("a", 5, 111)], [sample("a", 5, 222, boot=2)], nodes="a")
     assert why_not_compared(history) is None
     assert "a before its restart has 111, but a after its restart has 222" in replicas(history).summary
+
+
+def test_data_that_changes_at_one_index_differs_from_itself():
+    history = compared([sample("a", 5, 111)], [sample("a", 5, 222, at_s=2)], nodes="a")
+    assert "a at first has 111, but a later has 222" in replicas(history).summary
+
+
+def test_long_values_are_shown_where_they_differ():
+    _, values = first_difference([{"k": "x" * 500 + "abc"}, {"k": "x" * 500 + "abbc"}])
+    assert [value[-6:] for value in values] == ["xxabc'", "xabbc'"]
+
+
+def test_a_field_that_a_dataclass_does_not_compare_makes_no_difference():
+    @dataclass
+    class Value:
+        number: int
+        read_at: float = field(compare=False)
+
+    assert replicas(compared([sample("a", 5, Value(1, 0.1)), sample("b", 5, Value(1, 0.2))])).valid == "yes"
+    assert replicas(compared([sample("a", 5, Value(1, 0.1)), sample("b", 5, Value(2, 0.1))])).valid == "no"
+
+
+@pytest.mark.parametrize(("name", "valid"), [("kill", "no"), ("bit-rot", "yes")])
+def test_a_replica_that_stands_still_fails_unless_its_files_were_damaged(name, valid):
+    history = compared([sample(node, 5, 1) for node in "abc"], faults=fault(0, name, ["a"], 10, 20))
+    standstill = {"indices": {"a": "5"}, "goal": "9", "since_ns": 10**9, "until_ns": 16 * 10**9}
+    history.facts["replicas"]["standstill"] = standstill
+    verdict = replicas(history)
+    assert verdict.valid == valid
+    assert "a stayed at index 5" in " ".join([verdict.summary, *verdict.warnings])
 
 
 def test_a_single_node_without_a_restart_gets_a_warning():
