@@ -20,6 +20,7 @@ from crosswind.nemesis.disk.catch_up import CATCH_UPS
 from crosswind.nemesis.disk.crash_point import CRASH_POINTS
 from crosswind.nemesis.disk.errors import Disk
 from crosswind.nemesis.disk.power_off import PowerOff
+from crosswind.nemesis.disk.snapshot_kill import SnapshotKill
 from crosswind.nemesis.does import Does, declared
 from crosswind.nemesis.leader.bare_majority import BareMajority
 from crosswind.nemesis.leader.churn import Churn
@@ -73,6 +74,7 @@ _ALL: tuple[Nemesis, ...] = (
     BitRot(),
     *CRASH_POINTS,
     *CATCH_UPS,
+    SnapshotKill(),
     IdleRestart(),
     Membership(),
     MembershipInPartition(),

@@ -1,4 +1,4 @@
-"""What the faults of replicas share: `idle-restart` (process/idle_restart.py) and `catch-up` (disk/catch_up.py)."""
+"""What the faults of replicas share: `idle-restart`, `snapshot-kill` and the `catch-up` faults."""
 
 from __future__ import annotations
 

@@ -56,6 +56,16 @@ def catch_up(history: History) -> Verdict:
     )
 
 
+def missed_snapshot_calls(history: History) -> str | None:
+    """Return a warning if `snapshot-kill` has not come to each of a snapshot's disk calls."""
+    missed = [f'"{moment}"' for moment in history.facts.get("missed_snapshot_calls", ())]
+    return f"snapshot-kill left out {count(len(missed), 'moment')}: {_examples(missed)}" if missed else None
+
+
+def _examples(moments: Sequence[str]) -> str:
+    return listed(moments) if len(moments) <= 2 else f"{moments[0]} and others"
+
+
 def _other_cause(history: History, stalled: FaultWindow) -> str | None:
     if history.facts.get("sharded"):
         return "each shard may need other nodes"
@@ -89,8 +99,7 @@ def _gaps(faults: Sequence[FaultWindow]) -> Iterator[str]:
         tried = {fault.evidence["moment"] for fault in hits if fault.nemesis == nemesis}
         untried = [f'"{moment}"' for moment in moments if moment not in tried]
         if untried:
-            examples = listed(untried) if len(untried) <= 2 else f"{untried[0]} and others"
-            yield f"{nemesis} left out {len(untried)} of {count(len(moments), 'moment')}: {examples}"
+            yield f"{nemesis} left out {len(untried)} of {count(len(moments), 'moment')}: {_examples(untried)}"
 
     if any(fault.evidence.get("was_needed") is False for fault in hits):
         yield "a bare majority took no write even after a plain restart, so no majority needed the follower"

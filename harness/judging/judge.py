@@ -24,6 +24,7 @@ from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.online.stored import StoredOps, in_memory
 from crosswind.checkers.raft.availability import availability
 from crosswind.checkers.raft.messages.verdicts import COMMITTED_LOG, RULES
+from crosswind.checkers.runs.catch_up import missed_snapshot_calls
 from crosswind.checkers.runs.coverage import workload_coverage
 from crosswind.checkers.runs.deletes import about_deletes
 from crosswind.checkers.runs.durability import lost_commits
@@ -230,6 +231,7 @@ def _with_warnings(verdicts: list[Verdict], history: History) -> list[Verdict]:
         shortfall(history.facts),
         overrun(history.facts),
         why_not_compared(history),
+        missed_snapshot_calls(history),
         *history.facts.get("misspelled", ()),
         *about_deletes(history, verdicts),
     ]

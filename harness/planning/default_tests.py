@@ -38,10 +38,11 @@ _BASICS: dict[str, tuple[Topic, str]] = {
     "kill": ("persistence", "Kill nodes at random, first the leader."),
     "latency": ("replication", "Delay messages at random."),
 }
-_CATCH_UPS = {
+_SNAPSHOT_FAULTS = {
     "catch-up-power": "Cut a follower's power at each disk call with which it catches up.",
     "catch-up-kill": "Kill a follower at each disk call with which it catches up.",
     "catch-up-reset": "Break the transfer to a follower that is far behind.",
+    "snapshot-kill": "Kill a follower at each disk call with which it saves a snapshot of its own.",
 }
 # Those with the fewest reads come first, since they leave a follower behind at the least cost.
 _DATA_WORKLOADS = ("set", "append", "register", "counter")
@@ -174,7 +175,7 @@ def _drafts_of_further_faults(
 
 def _drafts_of_replicas(workloads: Sequence[str], *, has_state: bool) -> Iterator[_Draft]:
     """Yield the tests of the code around Raft. They use several workloads, since each fills another part of a state."""
-    for (fault, sentence), workload in zip(_CATCH_UPS.items(), cycle(workloads)):
+    for (fault, sentence), workload in zip(_SNAPSHOT_FAULTS.items(), cycle(workloads)):
         yield _Draft(fault, sentence, "snapshots", workload, (fault,), {"rate": _RAFT_RATE})
 
     # Without `state`, one test is enough to say what the class lacks.

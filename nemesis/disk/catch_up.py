@@ -13,7 +13,13 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis.bursts import PICK, draw_pick
-from crosswind.nemesis.disk.catching_up.follower import CanCatchUp, Follower, NodeFailed
+from crosswind.nemesis.disk.catching_up.follower import (
+    MIN_VOTERS,
+    CanCatchUp,
+    Follower,
+    NodeFailed,
+    choose_follower,
+)
 from crosswind.nemesis.disk.catching_up.interruption import RESET, Interruption
 from crosswind.nemesis.disk.catching_up.survey import IN_TRANSIT, Moment, Survey
 from crosswind.nemesis.disk.crash_points.choice import KILL, POWER
@@ -22,7 +28,6 @@ from crosswind.nemesis.evidence import no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Facts, Range, Step, Text
 from crosswind.nemesis.replicas import HEAL_AFTER_S, MANY_WRITES, ReplicaFault, replicas_of, ruled_out
-from crosswind.nemesis.targets import drawn, find_leader
 
 # A follower that got no snapshot is left behind this many times further.
 GROWTH = 3
@@ -53,7 +58,7 @@ class _Progress:
 
 
 class CatchUp(ReplicaFault):
-    min_nodes = 3
+    min_nodes = MIN_VOTERS
     # A step without a point chooses one, and how far the follower falls behind.
     options = {
         "pick": PICK,
@@ -92,7 +97,7 @@ class CatchUp(ReplicaFault):
         is_only_for_state = "state" in cluster.capabilities and "raft" not in cluster.capabilities
         if why_unusable and self.is_once and is_only_for_state:
             return ruled_out(why_unusable, is_last=True)
-        follower = await _choose_follower(cluster, step)
+        follower = await choose_follower(cluster, step)
         if follower is None:
             return no_target("a follower among three replicas")
 
@@ -196,17 +201,6 @@ class CatchUp(ReplicaFault):
 def _progress(cluster: CanCatchUp) -> _Progress:
     progress: _Progress = in_force(cluster).learned.setdefault(_Progress, _Progress())
     return progress
-
-
-async def _choose_follower(cluster: CanCatchUp, step: Step) -> Follower | None:
-    leader = await find_leader(cluster)
-    if leader is None:
-        return None
-    voters = cluster.raft_links.voters if "raft" in cluster.capabilities else cluster.replicas(leader)
-    if len(voters) < CatchUp.min_nodes or in_force(cluster).silenced.keys() & set(voters):
-        return None
-    (node,) = drawn([voter for voter in voters if voter != leader], step.options["pick"], 1)
-    return Follower(cluster, step.number, node, [voter for voter in voters if voter != node])
 
 
 CATCH_UPS = tuple(map(CatchUp, _HARMS))

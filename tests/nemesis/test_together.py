@@ -257,7 +257,7 @@ def test_whatever_is_drawn_everything_is_whole_again_at_the_end() -> None:
     names = [
         name
         for name in names
-        if not name.startswith(("crash-point", "rotate", "raft", "catch-up", "idle-restart"))
+        if not name.startswith(("crash-point", "rotate", "raft", "catch-up", "idle-restart", "snapshot-kill"))
     ]
 
     async def play(cluster: FakeCluster, schedule: tuple[Step, ...]) -> None:

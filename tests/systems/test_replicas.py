@@ -19,6 +19,8 @@ WITHOUT_RAFT = Edit("store.py", "raft = crosswind.Raft()", "")
 _SAVE = "\tn.disk.saveSnapshot(snapshot)\n"
 _REPLACE = "\tn.disk.replaceLog(snapshot.Metadata.Index, n.hardState, entries)\n"
 LOG_BEFORE_SNAPSHOT = Edit("node.go", _SAVE + _REPLACE, _REPLACE + _SAVE)
+_REPLACE_OWN = "\tn.disk.replaceLog(index, n.hardState, n.entriesAfter(index))\n"
+LOG_BEFORE_OWN_SNAPSHOT = Edit("node.go", _SAVE + _REPLACE_OWN, _REPLACE_OWN + _SAVE)
 _WRITE = "\tmust(os.WriteFile(snapshotName(snapshot.Metadata.Index), encodeLine(snapshot), 0o600))\n"
 UNSYNCED_SNAPSHOT = [
     Edit("node.go", _SAVE + _REPLACE, _WRITE + _REPLACE),
@@ -28,6 +30,24 @@ UNREPORTED_FAILURE = Edit("transport.go", "t.raft.ReportSnapshot(message.To, raf
 MERGING_RESTORE = Edit("machine.go", "\t*m = *newMachine()\n", "")
 _DECODE = "\tmust(json.Unmarshal(data, m))\n"
 FORGOTTEN_REVISION = Edit("machine.go", _DECODE, _DECODE + "\tm.Revision = 0\n")
+
+_APPLIES = "\tfor _, entry := range ready.CommittedEntries {\n"
+# After its restart, node 2 applies only what it has saved before, as if it had cached the end of its log.
+FROZEN_FOLLOWER = [
+    Edit("node.go", "\tsnapshotIndex uint64\n", "\tsnapshotIndex uint64\n\tloaded        uint64\n"),
+    Edit(
+        "node.go",
+        "\tn.restore(saved.Snapshot)\n",
+        "\tn.restore(saved.Snapshot)\n\tif id == 2 && n.applied > 1 {\n"
+        "\t\tn.loaded = checked(n.storage.LastIndex())\n\t}\n",
+    ),
+    Edit(
+        "node.go",
+        _APPLIES,
+        _APPLIES + "\t\tif n.loaded > 0 && entry.Index > n.loaded {\n\t\t\tbreak\n\t\t}\n",
+    ),
+    Edit("store.py", "failover_s = 1.0", "failover_s = 1.0\n    catch_up_s = 3"),
+]
 
 
 @pytest.fixture
@@ -58,6 +78,18 @@ def test_a_restart_that_forgets_a_field_is_found_though_clients_see_nothing(run)
     (finding,) = not_passed(run([FORGOTTEN_REVISION, WITHOUT_RAFT], "idle-restart"))
     assert "differ first at the key revision" in finding
     assert "last agreed, it restarted" in finding
+
+
+def test_a_replica_that_applies_nothing_new_after_its_restart_is_found(run):
+    verdicts = run([*FROZEN_FOLLOWER, WITHOUT_RAFT], "idle-restart")
+    assert "node-2 stayed at index" in verdicts["replicas"].summary
+
+
+def test_a_state_that_always_raises_is_vacuous(run):
+    typo = Edit("store.py", 'reply["applied"]', 'reply["aplied"]')
+    verdict = run([typo, WITHOUT_RAFT], "none", time_limit_s=3)["replicas"]
+    assert verdict.valid is Validity.VACUOUS
+    assert "aplied" in verdict.summary
 
 
 def test_states_are_compared_after_any_fault(run):
@@ -94,6 +126,17 @@ def test_the_correct_store_catches_up(run, fault):
     verdicts = run([], fault)
     assert not_passed(verdicts) == []
     assert "from a snapshot" in verdicts["catch-up"].summary
+
+
+def test_a_log_that_is_shortened_before_the_nodes_own_snapshot_is_found(run):
+    assert run([LOG_BEFORE_OWN_SNAPSHOT], "snapshot-kill")["exits"].valid is Validity.NO
+
+
+@pytest.mark.long
+def test_the_correct_store_survives_each_call_of_its_snapshot(run):
+    verdicts = run([], "snapshot-kill")
+    assert not_passed(verdicts) == []
+    assert "left out" not in " ".join(verdicts["coverage"].warnings)
 
 
 def test_a_store_without_snapshots_passes_and_is_told_how_to_get_one(run, tmp_path):

@@ -12,12 +12,13 @@ from crosswind._raft_messages import InstallSnapshot
 from crosswind.nemesis.disk.catching_up.survey import Moment
 from crosswind.nemesis.evidence import not_gone
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanCrashAtPoints, CanReset
+from crosswind.nemesis.nemesis import CanCrashAtPoints, CanReset, Step
 from crosswind.nemesis.raft.ports import Parcel, RaftLinks
 from crosswind.nemesis.replicas import replicas_of
-from crosswind.nemesis.targets import find_leader, links_of
+from crosswind.nemesis.targets import drawn, find_leader, links_of
 
 POLL_S = 0.05
+MIN_VOTERS = 3
 # The first message of a snapshot is lost, and the third. If it comes in pieces, the second transfer breaks halfway.
 _BROKEN_MESSAGES = (1, 3)
 _NEXT_PIECE_S = 0.2
@@ -159,3 +160,15 @@ class Follower:
         return await until(
             lambda: clients.read(self.node), self._replicas.catch_up_s, POLL_S, what=f"a read at {self.node}"
         )
+
+
+async def choose_follower(cluster: CanCatchUp, step: Step) -> Follower | None:
+    """Draw a follower, or return None unless a leader and all its voters run."""
+    leader = await find_leader(cluster)
+    if leader is None:
+        return None
+    voters = cluster.raft_links.voters if "raft" in cluster.capabilities else cluster.replicas(leader)
+    if len(voters) < MIN_VOTERS or in_force(cluster).silenced.keys() & set(voters):
+        return None
+    (node,) = drawn([voter for voter in voters if voter != leader], step.options["pick"], 1)
+    return Follower(cluster, step.number, node, [voter for voter in voters if voter != node])

@@ -26,6 +26,26 @@ class Moment(NamedTuple):
 IN_TRANSIT = Moment("snapshot in transit")
 
 
+def rare_moments(calls: Counter[str], write_count: int) -> list[Moment]:
+    """Return the moments among the calls of a running node that are no routine work for so many writes."""
+    routine_count = _routine_count(calls, write_count)
+    rare_calls = {point: count for point, count in calls.items() if count < routine_count}
+    # The rarest call comes once in each round of the rare work, so the others' counts tell their repeats in a round.
+    round_count = min(rare_calls.values(), default=1)
+    return [
+        Moment(point, 1 + repeat)
+        for point, count in sorted(rare_calls.items())
+        for repeat in range(min(MAX_REPEATS, round(count / round_count)))
+    ]
+
+
+def _routine_count(calls: Counter[str], write_count: int) -> float:
+    """Return how often a call must have come during so many writes to be routine."""
+    # A node may save many writes with one call, so its most frequent calls are routine in any case.
+    max_count = max(calls.values(), default=0)
+    return max(1.0, min(ROUTINE_SHARE * write_count, max_count / 2))
+
+
 @dataclass
 class Survey:
     """The results of a plain restart, and of a catching up that nothing interrupted. Counters count crash points.
@@ -53,9 +73,7 @@ class Survey:
 
         A node may save a leader's snapshot with the same calls as its own, so a rare call counts like a unique one.
         """
-        # A node may save many writes with one call, so its most frequent calls are routine in any case.
-        max_count = max(self.under_load.values(), default=0)
-        routine_count = max(1.0, min(ROUTINE_SHARE * self.missed_writes, max_count / 2))
+        routine_count = _routine_count(self.under_load, self.missed_writes)
         return [point for point in self.catching_up - self.at_start if self.under_load[point] < routine_count]
 
     @property

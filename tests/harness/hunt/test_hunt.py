@@ -33,7 +33,7 @@ from crosswind.reports.stored.record import RecordError
 from crosswind.system.sql import example
 from tests.systems.stores import described
 
-CATCH_UPS = ("catch-up-kill", "catch-up-power", "catch-up-reset")
+CATCH_UPS = ("catch-up-kill", "catch-up-power", "catch-up-reset", "snapshot-kill")
 pytestmark = pytest.mark.slow
 
 STORE = f"{described.__file__}:Led"
