@@ -28,10 +28,13 @@ class NotReached(Exception):
 
 
 class RuledOut(NotReached):
-    """Raised if the messages show that this Raft's design makes the scenario impossible. The message says why."""
+    """Raised if the messages show that this Raft's design makes the scenario impossible. The message says why.
 
-    def __init__(self, reason: str) -> None:
-        super().__init__(reason, is_chance=False)
+    is_chance: whether the design does that only with some timing, so that the other attempts must show it too
+    """
+
+    def __init__(self, reason: str, *, is_chance: bool = False) -> None:
+        super().__init__(reason, is_chance=is_chance)
 
 
 @dataclass(frozen=True)

@@ -47,6 +47,8 @@ async def late_ack(raft: RaftCluster) -> None:
     await raft.resume(raft.initial_leader)
     # The read must come first. A leader that waits for its earlier calls sends nothing to show that it runs again.
     await raft.watch_for(sender=raft.initial_leader, where=is_awake, moments=REQUEST_ARRIVES)
+    if read.done() and not read.result():
+        raise RuledOut("the old leader refuses the read as soon as it wakes", is_chance=True)
     await deliver_to_leader(raft, "the old acknowledgement arrives", ack, raft.term)
     await raft.finish(read, raft.read(raft.initial_leader))
 

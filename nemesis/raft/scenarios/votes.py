@@ -31,7 +31,8 @@ async def voter_restarts(raft: RaftCluster) -> None:
     except NotReached as miss:
         raise RuledOut(
             f"{_NO_SECOND_CANDIDATE}, unless it has got its pre-vote before the restart; the nodes' timing"
-            " prevented that here, so a vote that is not saved may stay hidden"
+            " prevented that here, so a vote that is not saved may stay hidden",
+            is_chance=True,
         ) from miss
 
 
