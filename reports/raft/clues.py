@@ -128,6 +128,8 @@ class _NodeState:
                 yield Clue.LEADER
             if id(message) in self._refused_ids:
                 return
+            if body.leader_commit > last_index(body):
+                yield Clue.COMMIT_BEYOND
             if 0 < last_index(body) < self._acknowledged_index:
                 yield Clue.SHORT_REQUEST
             is_new_leader = body.term > self._acknowledged_term > 0

@@ -23,6 +23,7 @@ class Clue(Enum):
     OLD_REPLY = auto()  # to a request of an earlier term
     SHORT_REQUEST = auto()  # an AppendEntries that ends before what the node has acknowledged
     OVERLAP = auto()  # entries for places at which the node may have some
+    COMMIT_BEYOND = auto()  # an accepted AppendEntries whose leaderCommit is beyond its last entry
 
 
 class Cause(NamedTuple):
@@ -240,6 +241,11 @@ LESSONS = {
         "A client gets the result of its own entry",
         "8",
         (
+            Cause(
+                "a follower commits up to leaderCommit in its own log, and not only the entries that the request has"
+                " matched",
+                Clue.COMMIT_BEYOND,
+            ),
             Cause(
                 "the handler waits for an index, and does not check that the entry there still has its term",
                 Clue.LATER_TERM,

@@ -158,6 +158,25 @@ def test_lost_entries_are_shown_with_the_request_that_may_have_removed_them(tmp_
     assert finding.causes[0].startswith(cause)
 
 
+@pytest.mark.parametrize(
+    ("has_clue", "cause"), [(True, "a follower commits up to"), (False, "the handler waits")]
+)
+def test_a_wrong_answer_is_shown_with_a_commit_index_beyond_the_matched_entries(tmp_path, has_clue, cause):
+    text = """
+        p0     invoke write 7
+        a → b  AppendEntries term=1 prev=1@1 [2@1:write=7] commit=0
+        c → b  RequestVote term=2 last=1@1
+        b → c  vote granted, term=2
+        c → b  AppendEntries term=2 prev=1@1 [2@2] commit=0
+        b → c  append accepted, term=2
+        c → b  AppendEntries term=2 prev=2@2 [] commit=2
+      + c → a  AppendEntries term=2 prev=1@1 [] commit=2
+      - c → a  AppendEntries term=2 prev=1@1 [2@2] commit=2
+        p0     ok write 7
+    """
+    assert first_finding(text, tmp_path, broken=has_clue).causes[0].startswith(cause)
+
+
 def test_the_table_and_progress_count_the_same_changes_of_leader(forgotten_vote):
     history = replace(forgotten_vote.history, facts=forgotten_vote.history.facts | {"has_leaders": True})
     assert len(progress(history).evidence["leaders"]) - 1 == leader_changes(history) == 2
