@@ -41,7 +41,7 @@ class Violation(Struct, frozen=True):
 class Outcome(Struct, frozen=True):
     """How one default test has ended.
 
-    reason: why it has neither passed nor found a violation, or why it passed only on a further cluster
+    reason: why it has neither passed nor found a violation, or what limits its pass
     run:    the name of its run's directory, if it has one
     """
 

@@ -44,6 +44,7 @@ def catch_up(history: History) -> Verdict:
     hits = [fault for fault in faults if fault.took_effect]
     needed_count = sum(bool(fault.evidence.get("was_needed")) for fault in hits)
     source = " from a snapshot" if any(fault.evidence["snapshot_sent"] for fault in hits) else ""
+    lacks_snapshot = all(fault.evidence["lacks_snapshot"] for fault in hits)
     return conclude(
         NAME,
         f"followers were interrupted {count(len(hits), 'time')} while they caught up{source};"
@@ -52,7 +53,7 @@ def catch_up(history: History) -> Verdict:
         unknown=unknown,
         vacuous=[] if hits else ["no follower was interrupted while it caught up"],
         warnings=warnings,
-        evidence={"host_too_slow": only_too_slow(unknown)},
+        evidence={"host_too_slow": only_too_slow(unknown), "lacks_snapshot": lacks_snapshot},
     )
 
 

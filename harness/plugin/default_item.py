@@ -68,7 +68,9 @@ class DefaultItem(RunItem):
             earlier_reasons.append(outcome.reason)
         if earlier_reasons and result.validity is Validity.YES:
             reason = f"on cluster {len(earlier_reasons) + 1}, after a vacuous run: {earlier_reasons[-1]}"
-            outcome = msgspec.structs.replace(outcome, reason=reason)
+            outcome = msgspec.structs.replace(
+                outcome, reason="; ".join(filter(None, [outcome.reason, reason]))
+            )
         _record(self, outcome)
         if outcome.ending == SKIPPED:
             pytest.skip(outcome.reason)
@@ -129,6 +131,8 @@ def outcome_of(test: DefaultTest, result: Result) -> Outcome:
         duration_s=result.duration_s,
     )
     if result.validity is Validity.YES:
+        if any(verdict.evidence.get("lacks_snapshot") for verdict in result.verdicts):
+            return msgspec.structs.replace(outcome, reason="only from the log, since no snapshot was seen")
         return outcome
 
     run = skim(result.directory)

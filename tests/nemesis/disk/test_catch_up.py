@@ -58,6 +58,11 @@ def judged(*other_faults, **evidence):
     return catch_up(History(ops(faults=[*steps, *other_faults])))
 
 
+@pytest.mark.parametrize("lacks_snapshot", [False, True])
+def test_the_verdict_tells_the_screen_if_no_snapshot_was_seen(lacks_snapshot):
+    assert judged(lacks_snapshot=lacks_snapshot).evidence["lacks_snapshot"] is lacks_snapshot
+
+
 @pytest.mark.parametrize(("healed_ms", "valid"), [(500, "no"), (5000, "yes")])
 def test_only_a_fault_at_the_same_time_explains_a_stall(healed_ms, valid):
     partition = fault(1, "partition", ["a"], 100, healed_ms)
