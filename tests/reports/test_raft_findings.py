@@ -174,7 +174,9 @@ def test_a_wrong_answer_is_shown_with_a_commit_index_beyond_the_matched_entries(
       - c → a  AppendEntries term=2 prev=1@1 [2@2] commit=2
         p0     ok write 7
     """
-    assert first_finding(text, tmp_path, broken=has_clue).causes[0].startswith(cause)
+    story = Story(text, broken=has_clue, operation=Dialect().operation)
+    _, findings = findings_of(stored(story, tmp_path))
+    assert findings[0].causes[0].startswith(cause)
 
 
 def test_the_table_and_progress_count_the_same_changes_of_leader(forgotten_vote):
