@@ -255,6 +255,7 @@ class RaftCluster:
     async def depose(self, leader: str) -> None:
         """Make a leader step down, by the lack of replies or by another node's candidacy. No node wins instead."""
         others = [node for node in self.nodes if node != leader]
+        term = self.term_of(leader)
         earlier_count = len(self._traffic.sent)
         self.cut("append", "snapshot", sender=leader)
         self.cut(*CANDIDACY, *BALLOTS)
@@ -268,14 +269,21 @@ class RaftCluster:
         has_ended = await self.watch_for(*CANDIDACY, where=ends_its_term, moments=STEP_DOWN_MOMENTS)
         if not has_ended and self.sent("pre-vote"):
             self._let_later_terms_refuse(leader)
-        request = await self.expect(f"{leader} steps down", *CANDIDACY, where=ends_its_term)
-        self.cut("append", sender=leader)
+        step = f"{leader} steps down"
+        request = await self.expect(step, *CANDIDACY, where=ends_its_term)
         self.cut(*CANDIDACY, *BALLOTS)
-        if request.receiver == leader:
-            await self._until(lambda: request.parcel.state != "released", self._moment_s)
+
+        def shows_later_term(sent: Sent) -> bool:
+            return sent.number >= earlier_count and (sent.kind in CANDIDACY or sent.message.body.term > term)
+
+        # A leader may ignore requests for votes, as section 6 of the paper advises.
+        if request.receiver == leader and not await self.watch_for(sender=leader, where=shows_later_term):
+            self._let_later_terms_refuse(leader)
+            await self.expect(step, sender=leader, where=shows_later_term)
+        self.cut("append", sender=leader)
 
     def _let_later_terms_refuse(self, leader: str) -> None:
-        """Let a leader learn a later term from a refusal, since nobody gets the pre-votes to stand against it."""
+        """Let a leader learn a later term from a refusal of its AppendEntries, if no candidate can depose it."""
         term = self.term_of(leader)
         later_nodes = [node for node in self.nodes if self.term_of(node) > term]
         self.release("append", sender=leader, where=lambda append: append.receiver in later_nodes)

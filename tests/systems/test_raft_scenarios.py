@@ -7,9 +7,11 @@ import pytest
 
 import crosswind
 from benchmarks.black_box import store as black_box
+from benchmarks.etcd_raft_store.build import build as build_on_etcd_raft
 from benchmarks.raft_store.__main__ import build as build_hashicorp
 from benchmarks.raft_store.recorded import RecordedStore
-from benchmarks.scenarios.bugs import BUGS, SLOW_SENDERS, build
+from benchmarks.scenarios.bugs import BUGS, SLOW_SENDERS, Edit, build
+from benchmarks.scenarios.liveness_bugs import LIVENESS_BUGS
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.plan import Plan
@@ -111,6 +113,21 @@ def test_a_slow_sender_does_not_hide_an_early_acknowledgement(sender, tmp_path):
 @pytest.mark.usefixtures("go")
 def test_a_winner_that_refuses_for_its_empty_entry_does_not_count(tmp_path):
     assert next(validities(build(tmp_path / "store", []), "winner-restarts")) is Validity.VACUOUS
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+@pytest.mark.parametrize("scenario", ["late-vote", "older-log", "leads-again", "voter-hears-leader"])
+def test_a_leader_that_ignores_requests_for_votes_is_deposed(scenario, tmp_path):
+    ignores_votes = next(bug.twin for bug in LIVENESS_BUGS if bug.name == "stranded-term")
+    assert first_verdict(build(tmp_path / "store", ignores_votes), scenario) is Validity.YES
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+def test_a_leader_with_pre_vote_and_without_check_quorum_is_deposed(tmp_path):
+    edit = Edit("node.go", "CheckQuorum:     true", "CheckQuorum:     false")
+    assert first_verdict(build_on_etcd_raft(tmp_path / "store", [edit]), "voter-hears-leader") is Validity.YES
 
 
 @pytest.mark.long
