@@ -31,21 +31,13 @@ MERGING_RESTORE = Edit("machine.go", "\t*m = *newMachine()\n", "")
 _DECODE = "\tmust(json.Unmarshal(data, m))\n"
 FORGOTTEN_REVISION = Edit("machine.go", _DECODE, _DECODE + "\tm.Revision = 0\n")
 
-_APPLIES = "\tfor _, entry := range ready.CommittedEntries {\n"
-# After its restart, node 2 applies only what it has saved before, as if it had cached the end of its log.
-FROZEN_FOLLOWER = [
-    Edit("node.go", "\tsnapshotIndex uint64\n", "\tsnapshotIndex uint64\n\tloaded        uint64\n"),
-    Edit(
-        "node.go",
-        "\tn.restore(saved.Snapshot)\n",
-        "\tn.restore(saved.Snapshot)\n\tif id == 2 && n.applied > 1 {\n"
-        "\t\tn.loaded = checked(n.storage.LastIndex())\n\t}\n",
-    ),
-    Edit(
-        "node.go",
-        _APPLIES,
-        _APPLIES + "\t\tif n.loaded > 0 && entry.Index > n.loaded {\n\t\t\tbreak\n\t\t}\n",
-    ),
+_ASKS = 'reply = self._ask(node, "state")\n'
+# node-2 acknowledges all entries, but its state stays as it was after about 100 of them. No client can tell.
+_FREEZES = """        if node.name == "node-2" and reply["applied"] > 100:
+            reply = vars(self).setdefault("frozen", reply)
+"""
+FROZEN_STATE = [
+    Edit("store.py", _ASKS, _ASKS + _FREEZES),
     Edit("store.py", "failover_s = 1.0", "failover_s = 1.0\n    catch_up_s = 3"),
 ]
 
@@ -80,9 +72,9 @@ def test_a_restart_that_forgets_a_field_is_found_though_clients_see_nothing(run)
     assert "last agreed, it restarted" in finding
 
 
-def test_a_replica_that_applies_nothing_new_after_its_restart_is_found(run):
-    verdicts = run([*FROZEN_FOLLOWER, WITHOUT_RAFT], "idle-restart")
-    assert "node-2 stayed at index" in verdicts["replicas"].summary
+def test_a_replica_that_stands_still_is_found(run):
+    (finding,) = not_passed(run([*FROZEN_STATE, WITHOUT_RAFT], "kill", time_limit_s=8))
+    assert "node-2 stayed at index" in finding
 
 
 def test_a_state_that_always_raises_is_vacuous(run):
