@@ -53,7 +53,7 @@ def replicas(history: History) -> Verdict:
             warnings.append(f"not judged, since {damage} had changed a node's files: {message}")
         else:
             anomalies.append(Anomaly(KIND, message, time_ns=time_ns))
-    elif (standstill := facts.get("standstill")) and standstill["indices"]:
+    elif standstill := facts.get("standstill"):
         return _judge_standstill(history, standstill, summary)
     elif reason := _why_vacuous(facts):
         vacuous.append(reason)

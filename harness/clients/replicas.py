@@ -47,9 +47,8 @@ class Replicas:
         self._facts = self._comparison.facts
         self._nodes_without_replica: set[str] = set()  # `state` has last returned None for these.
         self._has_raised = False
-        self._indices: dict[
-            str, tuple[int, ...]
-        ] = {}  # of the nodes that gave a state in the last comparison
+        # The indices of the nodes that gave a state in the last comparison.
+        self._indices: dict[str, tuple[int, ...]] = {}
         self._goal: _Goal | None = None
         self._compared_heals = 0  # How many faults had ended before the last comparison.
         self.catch_up_s = cluster.options.catch_up_s
@@ -125,18 +124,17 @@ class Replicas:
                     del standing[node]
             return not standing or self.differ
 
-        if not standing or await until(
-            have_all_moved, self.catch_up_s, _POLL_S, what="the replicas to apply"
-        ):
-            return
-        self._facts["standstill"] = {
-            "indices": {
-                node: shown_index(index) for node, index in standing.items() if node in self._indices
-            },
-            "goal": shown_index(goal),
-            "since_ns": started_ns,
-            "until_ns": self._load.recorder.now_ns(),
-        }
+        if standing:
+            _: bool = await until(have_all_moved, self.catch_up_s, _POLL_S, what="the replicas to apply")
+        # A node that gives no state any more has ended, which another checker judges.
+        indices = {node: shown_index(index) for node, index in standing.items() if node in self._indices}
+        if indices:
+            self._facts["standstill"] = {
+                "indices": indices,
+                "goal": shown_index(goal),
+                "since_ns": started_ns,
+                "until_ns": self._load.recorder.now_ns(),
+            }
 
     async def compare(self, within_s: float) -> set[str]:
         compared: set[str] = set()

@@ -67,10 +67,9 @@ class DefaultItem(RunItem):
                 break
             earlier_reasons.append(outcome.reason)
         if earlier_reasons and result.validity is Validity.YES:
-            reason = f"on cluster {len(earlier_reasons) + 1}, after a vacuous run: {earlier_reasons[-1]}"
-            outcome = msgspec.structs.replace(
-                outcome, reason="; ".join(filter(None, [outcome.reason, reason]))
-            )
+            repetition = f"on cluster {len(earlier_reasons) + 1}, after a vacuous run: {earlier_reasons[-1]}"
+            reason = f"{outcome.reason}; {repetition}" if outcome.reason else repetition
+            outcome = msgspec.structs.replace(outcome, reason=reason)
         _record(self, outcome)
         if outcome.ending == SKIPPED:
             pytest.skip(outcome.reason)
