@@ -1,4 +1,4 @@
-"""What the faults of replicas share: `idle-restart`, `snapshot-kill` and the `catch-up` faults."""
+"""The base class and the helpers of `idle-restart`, `snapshot-kill` and the `catch-up` faults."""
 
 from __future__ import annotations
 
