@@ -186,7 +186,8 @@ class ReplicaFacts(TypedDict, total=False):
     after_faults: int  # how many faults were followed by a comparison
     index_grew: bool
     data_changed: bool
-    difference: ReplicaDifference
+    difference: ReplicaDifference  # the first one that lasted
+    brief_difference: ReplicaDifference  # the first one that was seen at all
     standstill: ReplicaStandstill
     problems: dict[str, str]  # {node: why it last gave no state}
     missed_at_end: list[str]

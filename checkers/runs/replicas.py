@@ -12,7 +12,7 @@ from crosswind._raft_messages import InstallSnapshot
 from crosswind.checkers.history import History
 from crosswind.checkers.host import TOO_SLOW, lag_within
 from crosswind.checkers.run_facts import ReplicaDifference, ReplicaFacts, ReplicaSide, ReplicaStandstill
-from crosswind.checkers.verdict import Anomaly, Verdict, conclude
+from crosswind.checkers.verdict import Anomaly, Validity, Verdict, conclude
 from crosswind.checkers.words import count, listed, seconds
 
 NAME = "replicas"
@@ -20,6 +20,10 @@ KIND = "replicas-differ"
 STANDSTILL = "replica-stands-still"
 _MAX_FAULTS_NAMED = 3
 _LASTING_HARMS = frozenset({"data", "members"})
+_DID_NOT_LAST = (
+    "replicas differed only briefly. Let `state` return the index of exactly its data, which a library's own applied"
+    " index may not be. If it does, this is a bug"
+)
 
 
 def why_not_compared(history: History) -> str | None:
@@ -30,7 +34,7 @@ def why_not_compared(history: History) -> str | None:
     if unusable := facts.get("unusable"):
         return f"replicas were not compared by `state`: {unusable}"
     is_alone = len(history.facts.get("nodes", ())) == 1
-    if is_alone and not facts["across_restarts"] and "difference" not in facts:
+    if is_alone and not facts["across_restarts"] and not _difference_in(facts):
         return "the `state` of a single node is compared only across a restart; use --nemesis=idle-restart"
     return None
 
@@ -41,27 +45,43 @@ def replicas(history: History) -> Verdict:
     if facts is None:
         return conclude(NAME, "", vacuous=["the system's class has no method `state`"])
 
-    anomalies = []
+    summary = _summary(history, facts)
+    verdicts = []
+    if difference := facts.get("difference"):
+        verdicts.append(_judge_difference(history, difference, summary, has_lasted=True))
+    if standstill := facts.get("standstill"):
+        verdicts.append(_judge_standstill(history, standstill, summary))
+    if difference := facts.get("brief_difference"):
+        verdicts.append(_judge_difference(history, difference, summary, has_lasted=False))
+    if verdicts:
+        return next((verdict for verdict in verdicts if verdict.valid is not Validity.YES), verdicts[0])
+
     vacuous = []
     warnings = []
-    summary = _summary(history, facts)
-    if difference := facts.get("difference"):
-        time_ns = max(side["time_ns"] for side in difference["sides"])
-        message = _describe(history, difference)
-        if damage := _damage_before(history, time_ns):
-            summary += f", until {damage} changed a node's files"
-            warnings.append(f"not judged, since {damage} had changed a node's files: {message}")
-        else:
-            anomalies.append(Anomaly(KIND, message, time_ns=time_ns))
-    elif standstill := facts.get("standstill"):
-        return _judge_standstill(history, standstill, summary)
-    elif reason := _why_vacuous(facts):
+    if reason := _why_vacuous(facts):
         vacuous.append(reason)
     else:
         for node in facts.get("missed_at_end", ()):
             problem = facts.get("problems", {}).get(node, "no other state had its index")
             warnings.append(f"the `state` of {node} was not compared at the end: {problem}")
-    return conclude(NAME, summary, anomalies=anomalies, vacuous=vacuous, warnings=warnings)
+    return conclude(NAME, summary, vacuous=vacuous, warnings=warnings)
+
+
+def _difference_in(facts: ReplicaFacts) -> ReplicaDifference | None:
+    return facts.get("difference") or facts.get("brief_difference")
+
+
+def _judge_difference(
+    history: History, difference: ReplicaDifference, summary: str, *, has_lasted: bool
+) -> Verdict:
+    time_ns = max(side["time_ns"] for side in difference["sides"])
+    message = _describe(history, difference)
+    if damage := _damage_before(history, time_ns):
+        warning = f"not judged, since {damage} had changed a node's files: {message}"
+        return conclude(NAME, f"{summary}, until {damage} changed a node's files", warnings=[warning])
+    if has_lasted:
+        return conclude(NAME, summary, anomalies=[Anomaly(KIND, message, time_ns=time_ns)])
+    return conclude(NAME, summary, unknown=[f"{_DID_NOT_LAST}: {message}"])
 
 
 def _judge_standstill(history: History, standstill: ReplicaStandstill, summary: str) -> Verdict:

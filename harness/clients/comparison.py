@@ -6,11 +6,16 @@ from collections import defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from crosswind.checkers.run_facts import ReplicaFacts, ReplicaSide
+from crosswind.checkers.run_facts import ReplicaDifference, ReplicaFacts, ReplicaSide
 from crosswind.harness.clients.states import State, first_difference, shown_index
 
 # How many states of each node are kept, for a node that reaches their index later. Each costs its size in memory.
 KEPT_STATES = 3
+# A library's applied index may run ahead of the state machine, so that equal replicas seem to differ for a moment.
+# A difference therefore counts once it has been seen this often, and for this long. A longer time tolerates a slower
+# state machine, and gives the next fault more time to erase a real difference.
+MIN_SIGHTINGS = 3
+LASTS_NS = 10**9
 
 
 @dataclass(eq=False)
@@ -28,14 +33,32 @@ class Sample:
     version: str = ""
 
 
+@dataclass
+class _Suspicion:
+    """A difference that has not lasted long enough yet."""
+
+    difference: ReplicaDifference
+    since_ns: int
+    sightings: int = 0
+
+
 class Comparison:
-    """The recent states of all replicas. It keeps `facts` up to date, until the first difference."""
+    """The recent states of all replicas. It keeps `facts` up to date, until the first difference that lasts."""
 
     def __init__(self) -> None:
         self.facts: ReplicaFacts = {"agreed": {}, "across_restarts": 0}
         self._recent: defaultdict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=KEPT_STATES))
         self._last_agreed: dict[str, Sample] = {}
         self._first_index: tuple[int, ...] | None = None
+        self._suspicion: _Suspicion | None = None
+
+    @property
+    def has_suspicion(self) -> bool:
+        """Return whether states have differed, and further samples must show if that lasts."""
+        return self._suspicion is not None
+
+    def drop_suspicion(self) -> None:
+        self._suspicion = None
 
     def add(self, samples: Sequence[Sample]) -> set[str]:
         """Compare samples with each other and with earlier ones. Return the nodes whose sample had a counterpart."""
@@ -46,7 +69,26 @@ class Comparison:
         # An index that writes do not raise counts something else, such as terms.
         if not self.facts.get("index_grew"):
             return set()
-        return {sample.node for sample in samples if "difference" not in self.facts and self._compare(sample)}
+        if "difference" in self.facts:
+            return set()
+        if self._suspicion:
+            self._forget_outdated(samples)
+
+        compared = set()
+        for sample in samples:
+            at_index = self._at_index_of(sample)
+            # States from before the first write would agree in any system.
+            if len(at_index) == 1 or sample.state.applied == self._first_index:
+                continue
+            compared.add(sample.node)
+            if any(other.state != sample.state for other in at_index):
+                self._note_difference(at_index, sample.time_ns)
+                return compared
+            self._note_agreement(sample, at_index)
+
+        if self._suspicion and all(side["node"] in compared for side in self._suspicion.difference["sides"]):
+            self.drop_suspicion()
+        return compared
 
     def _keep(self, sample: Sample) -> None:
         self.facts["agreed"].setdefault(sample.node, 0)
@@ -61,20 +103,24 @@ class Comparison:
                 recent.pop()
         recent.append(sample)
 
-    def _compare(self, sample: Sample) -> bool:
-        at_index = [
+    def _forget_outdated(self, current: Sequence[Sample]) -> None:
+        """Keep only the current states, and the last ones before a restart. Others may have had an inexact index."""
+        answering_nodes = {sample.node for sample in current}
+        for node, recent in self._recent.items():
+            last_by_boot = {sample.boot: sample for sample in recent}
+            recent.clear()
+            if node in answering_nodes:
+                recent.extend(last_by_boot.values())
+
+    def _at_index_of(self, sample: Sample) -> list[Sample]:
+        return [
             other
             for recent in self._recent.values()
             for other in recent
             if other.state.applied == sample.state.applied and other.version == sample.version
         ]
-        # States from before the first write would agree in any system.
-        if len(at_index) == 1 or sample.state.applied == self._first_index:
-            return False
-        if any(other.state != sample.state for other in at_index):
-            self._record_difference(at_index)
-            return True
 
+    def _note_agreement(self, sample: Sample, at_index: Sequence[Sample]) -> None:
         for other in at_index:
             other.state = sample.state  # Equal states need only one copy.
         last_agreed = self._last_agreed.get(sample.node)
@@ -83,9 +129,18 @@ class Comparison:
             self.facts["across_restarts"] += 1
         self.facts["agreed"][sample.node] += 1
         self._last_agreed[sample.node] = sample
-        return True
 
-    def _record_difference(self, samples: Sequence[Sample]) -> None:
+    def _note_difference(self, samples: Sequence[Sample], time_ns: int) -> None:
+        suspicion = self._suspicion or _Suspicion(self._difference_of(samples), time_ns)
+        suspicion.sightings += 1
+        if suspicion.sightings >= MIN_SIGHTINGS and time_ns - suspicion.since_ns >= LASTS_NS:
+            self.facts["difference"] = suspicion.difference
+            self._suspicion = None
+        else:
+            self.facts.setdefault("brief_difference", suspicion.difference)
+            self._suspicion = suspicion
+
+    def _difference_of(self, samples: Sequence[Sample]) -> ReplicaDifference:
         states = [sample.state.data for sample in samples]
         key, values = first_difference(states)
         sides: list[ReplicaSide] = []
@@ -103,4 +158,4 @@ class Comparison:
                 }
             )
         index = shown_index(samples[0].state.applied)
-        self.facts["difference"] = {"index": index, "key": key, "sides": sides}
+        return {"index": index, "key": key, "sides": sides}

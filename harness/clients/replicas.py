@@ -10,7 +10,7 @@ from typing import NamedTuple
 from crosswind._polling import until
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.clients.client import describe
-from crosswind.harness.clients.comparison import Comparison, Sample
+from crosswind.harness.clients.comparison import MIN_SIGHTINGS, Comparison, Sample
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.states import WrongShape, shown_index, state_of
 from crosswind.harness.clock import now_s
@@ -24,6 +24,8 @@ _POLL_S = 0.05
 _REST_S = 0.3
 # How long the indices get to become equal at the end. Only a system whose indices never do pays this in full.
 _LAST_COMPARISON_S = 5.0
+# After states have differed, the clients rest for up to this long, so that no write hides the difference.
+_CONFIRMATION_S = 3.0
 # The time limit of one call of `state`. It is long, since a state may be large.
 _STATE_TIMEOUT_S = 30.0
 _HELPER = "the class calls `self.state` itself, so it counts as a helper; give such a helper another name"
@@ -207,6 +209,25 @@ class Replicas:
         return set(self._nodes_to_ask()) - self._nodes_without_replica
 
     async def _compare_once(self) -> set[str]:
+        """Compare the nodes' current states. Return the nodes whose state had a counterpart."""
+        compared = await self._take_samples()
+        if self._comparison.has_suspicion:
+            await self._confirm_difference()
+        return compared
+
+    async def _confirm_difference(self) -> None:
+        """Compare again and again, until the difference has lasted or is gone."""
+        deadline_s = now_s() + _CONFIRMATION_S
+        round_count = 0
+        with self.resting():
+            # With large states, a single round may take longer than the deadline.
+            while self._comparison.has_suspicion and (now_s() < deadline_s or round_count < MIN_SIGHTINGS):
+                await asyncio.sleep(_POLL_S)
+                await self._take_samples()
+                round_count += 1
+        self._comparison.drop_suspicion()
+
+    async def _take_samples(self) -> set[str]:
         heals = self._load.recorder.heals
         samples = list(filter(None, await asyncio.gather(*map(self._sample, self._nodes_to_ask()))))
         self._indices = {sample.node: sample.state.applied for sample in samples}

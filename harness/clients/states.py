@@ -23,6 +23,19 @@ class _Mark(Enum):
     MISSING = "nothing"
     MEMBER = "this member"
     NAN = "NaN"
+    # In Python, True equals 1.
+    TRUE = "True"
+    FALSE = "False"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Float:
+    """A float that equals no integer. A snapshot in JSON may turn 1 into 1.0, and clients can see that."""
+
+    value: float
+
+    def __repr__(self) -> str:
+        return repr(self.value)
 
 
 class WrongShape(Exception):
@@ -55,8 +68,8 @@ def shown_index(applied: Sequence[int]) -> str:
 
 def _copy(value: object) -> object:
     """Copy a value into dicts and lists, so that a class may reuse its own."""
-    if value is None or isinstance(value, str | int | bytes | Enum):
-        return value
+    if value is None or isinstance(value, str | int | float | bytes | Enum):
+        return _with_its_type(value)
     if dataclasses.is_dataclass(value):
         names = [field.name for field in dataclasses.fields(value) if field.compare]
         value = {name: getattr(value, name) for name in names}
@@ -68,7 +81,16 @@ def _copy(value: object) -> object:
         return dict.fromkeys(value, _Mark.MEMBER)
     if type(value).__eq__ is object.__eq__:
         raise WrongShape(f"its data has a value of type {type(value).__name__}, which cannot be compared")
-    return _Mark.NAN if isinstance(value, float) and math.isnan(value) else value
+    return value
+
+
+def _with_its_type(value: object) -> object:
+    """Return a plain value in a form that equals itself, and no value of another type."""
+    if isinstance(value, bool):
+        return _Mark.TRUE if value else _Mark.FALSE
+    if isinstance(value, float):
+        return _Mark.NAN if math.isnan(value) else _Float(value)
+    return value
 
 
 def first_difference(states: Sequence[Any]) -> tuple[str, list[str]]:

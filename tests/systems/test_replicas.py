@@ -30,6 +30,10 @@ UNREPORTED_FAILURE = Edit("transport.go", "t.raft.ReportSnapshot(message.To, raf
 MERGING_RESTORE = Edit("machine.go", "\t*m = *newMachine()\n", "")
 _DECODE = "\tmust(json.Unmarshal(data, m))\n"
 FORGOTTEN_REVISION = Edit("machine.go", _DECODE, _DECODE + "\tm.Revision = 0\n")
+_DECLARES = "\tvar command Command\n"
+INDEX_AHEAD = Edit(
+    "node.go", _DECLARES, "\tn.mutex.Unlock()\n\ttime.Sleep(tick)\n\tn.mutex.Lock()\n" + _DECLARES
+)
 
 _ASKS = 'reply = self._ask(node, "state")\n'
 # node-2 acknowledges all entries, but its state stays as it was after about 100 of them. No client can tell.
@@ -75,6 +79,12 @@ def test_a_restart_that_forgets_a_field_is_found_though_clients_see_nothing(run)
 def test_a_replica_that_stands_still_is_found(run):
     (finding,) = not_passed(run([*FROZEN_STATE, WITHOUT_RAFT], "kill", time_limit_s=8))
     assert "node-2 stayed at index" in finding
+
+
+def test_an_index_that_runs_ahead_of_its_data_is_no_violation(run):
+    verdict = run([INDEX_AHEAD, WITHOUT_RAFT], "kill", time_limit_s=8, rate=30)["replicas"]
+    assert verdict.valid is Validity.UNKNOWN
+    assert "differed only briefly" in verdict.summary
 
 
 def test_a_state_that_always_raises_is_vacuous(run):

@@ -2,7 +2,7 @@
 
 import gc
 import json
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 
@@ -20,8 +20,10 @@ def sample(node, index, data, *, boot=1, at_s=1, version=""):
 
 
 def compared(*rounds, nodes="abc", faults=()):
+    """Return the history of these rounds. The nodes then keep their last states for two seconds."""
     comparison = Comparison()
-    for samples in ([sample(node, 0, {}, at_s=0) for node in nodes], *rounds):
+    later = [[replace(last, time_ns=last.time_ns + s * 10**9) for last in rounds[-1]] for s in (1, 2)]
+    for samples in ([sample(node, 0, {}, at_s=0) for node in nodes], *rounds, *later):
         comparison.add(samples)
     facts = {"nodes": list(nodes), "replicas": json.loads(json.dumps(comparison.facts))}
     return History(ops(faults=faults), facts=facts)
@@ -54,6 +56,35 @@ def test_a_node_is_compared_with_itself_before_its_restart():
 def test_data_that_changes_at_one_index_differs_from_itself():
     history = compared([sample("a", 5, 111)], [sample("a", 5, 222, at_s=2)], nodes="a")
     assert "a at first has 111, but a later has 222" in replicas(history).summary
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "valid"),
+    [
+        pytest.param((5, "new"), (6, "new"), "unknown", id="index-published-late"),
+        pytest.param((6, "old"), (6, "new"), "unknown", id="index-runs-ahead"),
+        pytest.param((6, "old"), (6, "old"), "no", id="entry-skipped"),
+        pytest.param((5, "wrong"), (6, "worse"), "no", id="differs-at-each-index"),
+    ],
+)
+def test_only_a_difference_that_lasts_is_a_violation(first, then, valid):
+    during_write = [sample("a", 5, "old"), sample("b", 6, "new"), sample("c", *first)]
+    at_rest = [sample("a", 6, "new"), sample("b", 6, "new"), sample("c", *then)]
+    assert replicas(compared(during_write, at_rest)).valid == valid
+
+
+def test_a_brief_difference_hides_no_later_one():
+    brief = [sample("a", 5, "old"), sample("b", 5, "new")]
+    equal = [sample(node, 6, "new") for node in "ab"]
+    lasting = [sample("a", 9, "right", at_s=5), sample("b", 9, "wrong", at_s=5)]
+    (anomaly,) = replicas(compared(brief, equal, lasting)).anomalies
+    assert "index 9" in anomaly.message
+
+
+@pytest.mark.parametrize("other", [1.0, True])
+def test_equal_values_of_different_types_differ(other):
+    (anomaly,) = replicas(compared([sample("a", 5, {"k": 1}), sample("b", 5, {"k": other})])).anomalies
+    assert f"a has 1, but b has {other}" in anomaly.message
 
 
 def test_long_values_are_shown_where_they_differ():
