@@ -20,6 +20,7 @@ from crosswind._raft_messages import (
     InstallSnapshot,
     Message,
     RequestVote,
+    RequestVoteReply,
 )
 from crosswind.checkers.raft.messages.conditions import Conditions
 from crosswind.checkers.raft.messages.numbering import Numbering
@@ -52,6 +53,7 @@ class _Follower:
     max_index, max_commit: the highest in those of the leader's requests that the node may have accepted
     election_term: the latest in which it has asked, or has been asked, for a vote since then
     first_match_index: that of its first success whose request is not known
+    max_old_index: the highest at which it may have an entry that this leader has not sent
     """
 
     term: int = 0
@@ -60,6 +62,17 @@ class _Follower:
     max_commit: int = 0
     election_term: int = 0
     first_match_index: int | None = None
+    max_old_index: float = 0
+
+    def in_term(self, term: int) -> _Follower:
+        """Return the state after a leader of this term has called."""
+        if term <= self.term:
+            return self
+        return _Follower(term, max_old_index=max(self.max_old_index, self.max_index))
+
+    def may_lead(self) -> None:
+        """Note that the node may append entries which no message shows."""
+        self.max_old_index = math.inf
 
     def may_accept(self, request: AppendEntries | InstallSnapshot) -> None:
         if isinstance(request, AppendEntries):
@@ -68,6 +81,8 @@ class _Follower:
         else:
             self.max_index = max(self.max_index, request.last_included_index)
             self.max_commit = max(self.max_commit, request.last_included_index)
+        if request.term < self.term:
+            self.max_old_index = max(self.max_old_index, self.max_index)
 
     def note_election(self, term: int) -> None:
         self.election_term = max(self.election_term, term)
@@ -80,12 +95,14 @@ class _Follower:
         """Keep the best promise to this leader.
 
         Some followers report the end of their log, where an earlier leader's entries may still be. That end stays
-        the same until the first entry of this leader is taken. So without its request, the first index binds nobody.
+        the same until the first entry of this leader is taken. So without its request, the first index binds only if
+        no earlier leader's entry can be there.
         """
         if not is_paired and reply.term == self.term:
             if self.first_match_index is None:
                 self.first_match_index = reply.match_index
-            if reply.match_index == self.first_match_index:
+            is_from_this_leader = self.max_old_index < (reply.match_index or 0) <= self.max_index
+            if reply.match_index == self.first_match_index and not is_from_this_leader:
                 return
         promised_index = self.promise.entry_index if self.promise else 0
         if promise and promise.term == self.term and promise.entry_index >= promised_index:
@@ -234,9 +251,11 @@ def _bound_messages(recording: Recording) -> list[tuple[_Promise, _Follower, Mes
             break
         body = message.body
         sender = followers[message.sender]
+        if isinstance(body, RequestVoteReply) and body.vote_granted:
+            followers[message.receiver].may_lead()
         if isinstance(body, (AppendEntries, InstallSnapshot)):
-            if body.term > followers[message.receiver].term:
-                followers[message.receiver] = _Follower(body.term)
+            sender.may_lead()
+            followers[message.receiver] = followers[message.receiver].in_term(body.term)
             if id(message) in refused_ids:
                 promised_before[id(message)] = followers[message.receiver].promise
             else:
