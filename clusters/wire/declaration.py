@@ -24,6 +24,7 @@ class Declaration:
     ports: {node that speaks Raft: the port on which it does, or None for any}
     roles: {node: its role}
     translations: the functions of `translate`, in their order
+    port_names: {(node, a port's number): its name}
     """
 
     raft: Raft
@@ -32,6 +33,7 @@ class Declaration:
     new_decoder: Callable[[], Decoder]
     roles: Mapping[str, str] = field(default_factory=dict)
     translations: Sequence[Translate] = ()
+    port_names: Mapping[tuple[str, int], str] = field(default_factory=dict)
 
     @classmethod
     def of(
@@ -79,6 +81,7 @@ class Declaration:
             _decoder_factory(raft, owner),
             roles or {},
             translations,
+            {(node, number): name for node, by_name in ports.items() for name, number in by_name.items()},
         )
 
 

@@ -12,6 +12,7 @@ from crosswind._raft_messages import AppendEntries, End, Gap, Line, Message, Set
 from crosswind.clusters.machine import capture
 from crosswind.clusters.wire.bodies import Bodies
 from crosswind.clusters.wire.confirmation import misfits
+from crosswind.clusters.wire.confirmation.links import Links
 from crosswind.clusters.wire.confirmation.samples import Samples
 from crosswind.clusters.wire.conversation import Conversation, DuplexConversation, Read
 from crosswind.clusters.wire.declaration import Declaration
@@ -96,6 +97,7 @@ class Transcript:
         self._bodies = Bodies(declaration.raft, self.mapping)
         self._connections: dict[int, _Connection] = {}
         self._samples = Samples()
+        self._links = Links(declaration)
         self._boots = Boots()
         self._signatures = Signatures()
         # The ports on which Raft's messages have come from callers that the proxy could not identify.
@@ -144,7 +146,7 @@ class Transcript:
 
     def misfit(self) -> str | None:
         """Return why the messages so far contradict the mapping, with a remedy."""
-        return misfits.describe_misfits(self._samples, self._declaration.raft)
+        return self._links.misfit() or misfits.describe_misfits(self._samples, self._declaration.raft)
 
     def is_confirmed(self) -> bool:
         """Return whether the messages have shown how entries are replicated, and fit the mapping."""
@@ -187,6 +189,7 @@ class Transcript:
                 *self.mapping.describe(),
                 *self.shared_ports.describe(),
                 *self.voters.describe(),
+                *self._links.describe(),
                 *notes,
             ),
             # That library changes its members only by entries, which the rules see.
@@ -300,15 +303,22 @@ class Transcript:
             reason = "a caller closed its connection before it could be identified"
             self.note_gap(time_ns, reason, receiver=connection.server)
             return
-        if connection.caller == connection.server:
+        if connection.caller != connection.server:
+            self._record(connection, is_reply, time_ns, call, read)
+
+    def _record(self, connection: _Connection, is_reply: bool, time_ns: int, call: Call, read: Read) -> None:
+        """Record a message between two known nodes, unless they are of another group."""
+        sender = connection.server if is_reply else connection.caller
+        receiver = connection.caller if is_reply else connection.server
+        port_name = self._declaration.port_names.get((connection.server, connection.port), "")
+        self._links.add(sender, receiver, port_name, read.body)
+        if not self._links.reaches_voters(sender):
             return
 
         self.message_count += 1
         if read.kind == "AppendEntriesReply":
             self._replies_are_one_way.add(call.is_one_way or not is_reply)
         self.voters.note_message(connection.caller, connection.server, connection.port)
-        sender = connection.server if is_reply else connection.caller
-        receiver = connection.caller if is_reply else connection.server
         self._samples.add(sender, receiver, is_reply, call, read)
         self._follow_leader(sender, read, time_ns)
         direction = connection.directions[is_reply]

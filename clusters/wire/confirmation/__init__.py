@@ -9,4 +9,5 @@ those too: a required field has never occurred, or another reading of the same b
     outcomes.py   finds replies whose yes or no is misread, with contradictions.py
     positions.py  finds indices, terms and entries that are misread
     misfits.py    asks all of these, and writes the message
+    links.py      finds several groups by who talks to whom, for which it needs no samples
 """

@@ -68,3 +68,36 @@ def test_bad_bytes_of_an_unidentified_caller_are_a_gap_once_nodes_are_such_calle
     assert wire.gaps == []
     wire.carry(post("/vote", VOTE, GRANTED), "", "c").carry([(False, b"something else")], "")
     assert len(wire.gaps) == 1
+
+
+def two_reigns(raft, *links):
+    """Let the caller of each link win term 2, and send an entry."""
+    wire = Wire(raft, {node: {"one": 1, "two": 2} for node in "abcd"})
+    append = APPEND | {"entries": [{"term": 2, "command": "x"}]}
+    for call in (post("/vote", VOTE, GRANTED), post("/append", append, ACCEPTED)):
+        for link in links:
+            wire.carry(call, *link)
+            wire.now_ns += 1
+    return wire.flush()
+
+
+@pytest.mark.parametrize(
+    "links",
+    [
+        pytest.param([("a", "b", 1), ("c", "d", 1)], id="own-nodes"),
+        pytest.param([("a", "b", 1), ("a", "c", 1), ("c", "b", 2)], id="own-ports"),
+    ],
+)
+def test_two_groups_on_their_own_links_are_not_judged_as_one(links):
+    wire = two_reigns(Raft(), *links)
+    assert verdicts_on(wire)["single-leader"].valid == "unknown"
+    one_group = two_reigns(follow(Raft(), wire.transcript.misfit()), *links)
+    assert verdicts_on(one_group)["single-leader"].valid == "yes"
+
+
+@pytest.mark.parametrize(
+    ("raft", "second_link"), [(Raft(), ("c", "b", 1)), (Raft(voters=tuple("abcd")), ("c", "d", 1))]
+)
+def test_two_leaders_of_one_group_remain_a_violation(raft, second_link):
+    anomalies = verdicts_on(two_reigns(raft, ("a", "b", 1), second_link))["single-leader"].anomalies
+    assert "two-leaders" in {anomaly.kind for anomaly in anomalies}
