@@ -11,6 +11,8 @@ slow          the same, with timers five times as slow
 containers    the same, on its Compose file with three clouds
 hashicorp     benchmarks/raft_store
 etcd-raft     benchmarks/etcd_raft_store
+etcd          the included etcd, with the program on the PATH
+consul        benchmarks/scenarios/consul.py, with the program on the PATH
 bugs          each bug of bugs.py, with -x
 liveness      each bug of liveness_bugs.py, with -x
 mistakes      each mistake of benchmarks/etcd_raft_store/mistakes.py, with -x
@@ -37,6 +39,7 @@ from benchmarks.etcd_raft_store.mistakes import MISTAKES
 from benchmarks.planted_bugs import BUILD, CORRECT
 from benchmarks.raft_store import recorded
 from benchmarks.raft_store.__main__ import build as build_hashicorp
+from benchmarks.scenarios import consul
 from benchmarks.scenarios.bugs import BUGS, SLOW_TIMERS, Edit, build
 from benchmarks.scenarios.command import Measurement, measure
 from benchmarks.scenarios.liveness_bugs import LIVENESS_BUGS
@@ -48,8 +51,20 @@ PLANTED = {
     "liveness": {bug.name: [*bug.twin, *bug.edits] for bug in LIVENESS_BUGS},
     "mistakes": {mistake.name: list(mistake.edits) for mistake in MISTAKES},
 }
+# {a part that needs no build: its flag}
+FLAG_OF_SERVER = {"orchestrator": "-n2", "etcd": "--system=etcd", "consul": f"--system={consul.__file__}"}
 USUAL_PARTS = ("orchestrator", "mended", "slow", "bugs")
-PARTS = (*USUAL_PARTS, "liveness", "containers", "hashicorp", "etcd-raft", "mistakes", "black-box")
+PARTS = (
+    *USUAL_PARTS,
+    "liveness",
+    "containers",
+    "hashicorp",
+    "etcd-raft",
+    "etcd",
+    "consul",
+    "mistakes",
+    "black-box",
+)
 
 
 @dataclass(frozen=True)
@@ -65,8 +80,8 @@ class Case:
 def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
     """Build and yield the systems of one part. only: the bugs to choose; all if it is empty"""
     match part:
-        case "orchestrator":
-            yield Case(part, ["-n2"])
+        case "orchestrator" | "etcd" | "consul":
+            yield Case(part, [FLAG_OF_SERVER[part]])
         case "mended":
             yield Case(part, _store(part, []))
         case "slow":
