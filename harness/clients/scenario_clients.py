@@ -32,10 +32,12 @@ class ScenarioClients:
         self._load = next((load for load in self._loads if isinstance(load.workload, Keyed)), first_load)
         self._rng = Random(f"{first_load.plan.seed}/scenario-clients")
         self._write_numbers = count()
+        self._written_keys: set[str] = set()  # since `take_over`
         self._idle_callers: dict[str, list[Caller]] = defaultdict(list)
         self._lasting_callers: dict[str, list[Caller]] = defaultdict(list)
 
     async def take_over(self, nodes: Sequence[str]) -> None:
+        self._written_keys.clear()
         for load in self._loads:
             load.rests = True
         with contextlib.suppress(TimeoutError):
@@ -85,8 +87,9 @@ class ScenarioClients:
             return self._load.probes()["write"]
         # The keys take turns, so that one write does not cover up the loss of the one before it.
         keys = workload.keys.live
-        write = workload.write_of(keys[next(self._write_numbers) % len(keys)], self._rng)
-        return lambda client: write
+        key = keys[next(self._write_numbers) % len(keys)]
+        self._written_keys.add(key)
+        return _always(workload.write_of(key, self._rng))
 
     async def retry_write(self, node: str) -> bool:
         if not self._load.clients.has_sessions:
@@ -121,12 +124,20 @@ class ScenarioClients:
 
         return await self._ask(node, draw)
 
+    async def read_all(self, node: str) -> bool:
+        workload = self._load.workload
+        if not isinstance(workload, Keyed):
+            return await self.read(node)
+        for key in sorted(self._written_keys):
+            if not await self._ask(node, _always(workload.read_of(key))):
+                return False
+        return True
+
     def _choose_read(self) -> Callable[[Client], Operation] | None:
         workload = self._load.workload
         last_write = self._load.last_write
         if isinstance(workload, Keyed) and last_write is not None:
-            read = workload.read_of(workload.key_of(last_write))
-            return lambda client: read
+            return _always(workload.read_of(workload.key_of(last_write)))
         return self._load.probes().get("read")
 
     async def _ask(self, node: str, draw: Callable[[Client], Operation]) -> bool:
@@ -145,3 +156,7 @@ class ScenarioClients:
 
     def _all_idle_callers(self) -> list[Caller]:
         return [caller for callers in self._idle_callers.values() for caller in callers]
+
+
+def _always(operation: Operation) -> Callable[[Client], Operation]:
+    return lambda client: operation

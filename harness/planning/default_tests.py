@@ -30,7 +30,7 @@ _MIN_RATE = 15.0
 # A scenario is short, and may be the only test that shows its bug. So this many begin before the remaining long tests.
 # The other scenarios fill the cores while those end. A higher number finds more bugs early, but leaves the long tests
 # to end alone (benchmarks/scenarios).
-_EARLY_SCENARIOS = 20
+_EARLY_SCENARIOS = 24
 # {fault: its topic and its sentence}
 _BASICS: dict[str, tuple[Topic, str]] = {
     "partition": ("elections", "Cut links at random, first those of the leader."),

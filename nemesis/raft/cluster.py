@@ -291,13 +291,16 @@ class RaftCluster:
 
     # Nodes.
 
-    async def crash(self, node: str) -> None:
-        """End a node in the way that the scenario declares. Messages that it has sent can still arrive."""
+    async def crash(self, node: str, *, torn: bool = False) -> None:
+        """End a node in the way that the scenario declares. Messages that it has sent can still arrive.
+
+        torn: whether a power loss leaves zeros where the node has appended to a file without a sync
+        """
         if self._crash is None:
             raise TypeError(
                 'this scenario ends a node, so it needs @raft_scenario(crash="kill") or "power-off"'
             )
-        await self._outages.crash(node, self._crash)
+        await self._outages.crash(node, self._crash, torn=torn)
 
     async def start(self, *nodes: str) -> None:
         """Start nodes again after `crash`."""
@@ -350,6 +353,10 @@ class RaftCluster:
     def read(self, node: str) -> asyncio.Task[bool]:
         """Ask a node for what the last acknowledged write has changed. The task's result tells whether it answered."""
         return self._operate(self._clients.read(node))
+
+    def read_all(self, node: str) -> asyncio.Task[bool]:
+        """Do the same as `read`, but for each write of the scenario, even one that was refused."""
+        return self._operate(self._clients.read_all(node))
 
     async def begin_read(self, node: str) -> asyncio.Task[bool]:
         """Do the same as `read`, but wait until a client has invoked the read."""

@@ -40,14 +40,14 @@ class Outages:
         """Return whether a `start` still waits for its nodes to be ready."""
         return not all(start.done() for _, start in self._starts)
 
-    async def crash(self, node: str, how: Crash) -> None:
+    async def crash(self, node: str, how: Crash, *, torn: bool = False) -> None:
         # A start that still waits for this node would take its end for a failure.
         if unready := [start for nodes, start in self._starts if node in nodes]:
             await asyncio.wait(unready)
         self._down[node] = how
         self._in_force.silence([node], "down")
         if how == "power-off" and "power" in self._cluster.capabilities:
-            reports = await cast(CanLosePower, self._cluster).cut_power([node], None)
+            reports = await cast(CanLosePower, self._cluster).cut_power([node], "zeros" if torn else None)
         else:  # A simulated node loses its unsynced data in a kill.
             reports = await self._cluster.kill([node], lose_unsynced=how == "power-off")
         await self.resume_syncs(node)

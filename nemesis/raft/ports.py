@@ -126,3 +126,6 @@ class ScenarioClients(Protocol):
 
         on_invoke: is called when a client begins the read. That never happens without a session or a read operation
         """
+
+    async def read_all(self, node: str) -> bool:
+        """Ask a node for all that the scenario has tried to write, and return whether it answered."""

@@ -8,6 +8,7 @@ import pytest
 import crosswind
 from benchmarks.black_box import store as black_box
 from benchmarks.etcd_raft_store.build import build as build_on_etcd_raft
+from benchmarks.etcd_raft_store.mistakes import MISTAKES
 from benchmarks.raft_store.__main__ import build as build_hashicorp
 from benchmarks.raft_store.recorded import RecordedStore
 from benchmarks.scenarios.bugs import BUGS, SLOW_SENDERS, Edit, build
@@ -31,6 +32,8 @@ MUTANTS = {
     "new-leader-read": "early-read",
     "repaired-leads": "stale-cache",
 }
+# {scenario: a mistake in the store on etcd-io/raft that it shows}
+AROUND_LIBRARY = {"torn-entry": "torn-record-is-fatal", "unknown-outcome": "unknown-outcome-refused"}
 # A scenario that misses a step begins again, but a busy machine can spoil all its attempts.
 SEEDS = (1, 2, 3)
 
@@ -50,7 +53,8 @@ def validities(system, scenario, workload="register", **options):
 
 
 def test_each_scenario_has_a_bug():
-    assert {bug.scenario for bug in BUGS} | set(MUTANTS) == {scenario.name for scenario in SCENARIOS}
+    with_bug = {bug.scenario for bug in BUGS} | set(MUTANTS) | set(AROUND_LIBRARY)
+    assert with_bug == {scenario.name for scenario in SCENARIOS}
 
 
 def test_a_class_without_raft_is_told_what_to_add():
@@ -90,6 +94,15 @@ def test_workers_keep_no_scenario_from_being_planned_unless_they_vote():
 def test_the_bug_is_found_and_its_twin_passes(bug, tmp_path):
     assert first_verdict(build(tmp_path / "twin", bug.twin), bug.scenario) is Validity.YES
     assert Validity.NO in validities(build(tmp_path / "broken", [*bug.twin, *bug.edits]), bug.scenario)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+@pytest.mark.parametrize("scenario", AROUND_LIBRARY)
+def test_the_mistake_around_a_library_is_found_and_its_twin_passes(scenario, tmp_path):
+    (mistake,) = [mistake for mistake in MISTAKES if mistake.name == AROUND_LIBRARY[scenario]]
+    assert first_verdict(build_on_etcd_raft(tmp_path / "twin", []), scenario) is Validity.YES
+    assert Validity.NO in validities(build_on_etcd_raft(tmp_path / "broken", mistake.edits), scenario)
 
 
 def first_verdict(system, scenario):

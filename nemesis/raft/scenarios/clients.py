@@ -113,6 +113,30 @@ async def _write_at_deposed_leader(raft: RaftCluster) -> list[asyncio.Task[bool]
     return writes
 
 
+async def unknown_outcome(raft: RaftCluster) -> None:
+    """Depose a leader whose client waits for an entry, and let its successor commit that entry.
+
+    If it tells the client that the write has failed, a refused write takes effect. If it proposes the write again,
+    the write takes effect twice.
+    """
+    leader = raft.initial_leader
+    raft.cut("append-reply", to=leader, where=raft.has_new_entry)
+    write = raft.write(leader)
+    await raft.expect(
+        "a follower has an entry that its leader cannot commit", "append-reply", where=raft.has_new_entry
+    )
+    raft.isolate(leader)
+    await raft.depose(leader)
+
+    # The successor has the entry, because it needs the vote of the other follower.
+    elected = await replace_leader(raft)
+    raft.connect(elected.leader, leader)
+    await raft.finish(write)
+    read = raft.read_all(elected.leader)
+    await raft.finish(read)
+    raft.require("the successor answers a read", read.done() and read.result())
+
+
 async def new_leader_read(raft: RaftCluster) -> None:
     """Ask a new leader to read before it knows that the last write is committed.
 

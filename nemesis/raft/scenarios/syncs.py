@@ -80,6 +80,32 @@ async def leader_loses_power(raft: RaftCluster) -> None:
     await read_without_leader(raft, follower)
 
 
+async def torn_entry(raft: RaftCluster) -> None:
+    """Cut a follower's power between its write of an entry and the end of its sync.
+
+    If it takes an incomplete last record for damage, it does not start. If it appends behind that record, its next
+    start loses acknowledged entries.
+    """
+    follower, other = raft.initial_followers
+    raft.cut(*CANDIDACY)
+    await _send_entry_to_stalled_disk(raft, follower)
+    await _expect_ack_or_sync(raft, follower)
+    raft.cut("append", to=follower)  # Votes would wait behind a request that is held.
+    await raft.crash(follower, torn=True)
+
+    # The follower may stand for election after its start, so the old term cannot be relied on.
+    await raft.start(follower)
+    raft.isolate(other)
+    leader, _, voter = await raft.elect(raft.initial_leader, follower)
+    raft.connect(leader, voter)
+    await raft.commit(leader)
+
+    raft.isolate(raft.initial_leader)
+    await raft.crash(follower)
+    await raft.start(follower)
+    await read_without_leader(raft)
+
+
 async def _send_entry_to_stalled_disk(raft: RaftCluster, follower: str) -> None:
     """Stall the disk just before an entry arrives. The sync of an earlier request would silence any follower."""
     raft.hold("append", to=follower, where=raft.has_new_entry)
@@ -96,23 +122,28 @@ async def _send_entry_to_stalled_disk(raft: RaftCluster, follower: str) -> None:
 
 async def _watch_for_early_ack(raft: RaftCluster, follower: str) -> Sent | None:
     """Return the follower's acknowledgement, or None if it has begun a sync and then stays silent."""
+    if ack := await _expect_ack_or_sync(raft, follower):
+        return ack
+    # If the leader has given up its call, only the reply to a later one can acknowledge the entry.
+    raft.connect(raft.initial_leader, follower)
+    return await _watch_for_ack(raft, follower, STALL_MOMENTS)
 
-    async def watch(moments: float) -> Sent | None:
-        return await raft.watch_for(
-            "append-reply", sender=follower, where=raft.has_new_entry, moments=moments
-        )
 
-    if ack := await watch(0.5):
+async def _expect_ack_or_sync(raft: RaftCluster, follower: str) -> Sent | None:
+    """Return the follower's acknowledgement, or None once it has written the entry and waits for its sync."""
+    if ack := await _watch_for_ack(raft, follower, 0.5):
         return ack
     try:
         await raft.expect_sync("the follower writes the entry, and begins a sync", follower)
     except NotReached:
-        if ack := await watch(0):
+        if ack := await _watch_for_ack(raft, follower, 0):
             return ack
         raise
-    # If the leader has given up its call, only the reply to a later one can acknowledge the entry.
-    raft.connect(raft.initial_leader, follower)
-    return await watch(STALL_MOMENTS)
+    return None
+
+
+async def _watch_for_ack(raft: RaftCluster, follower: str, moments: float) -> Sent | None:
+    return await raft.watch_for("append-reply", sender=follower, where=raft.has_new_entry, moments=moments)
 
 
 async def _end_stall(raft: RaftCluster, follower: str) -> None:
