@@ -29,6 +29,7 @@ class Store(crosswind.System):
         # traffic. Both are "ip:port". If your server binds 0.0.0.0, add `network = "hosts"` to this class.
         peers = [other.address["raft"] for other in nodes if other.name != node.name]
         # EDIT: your server's arguments. The names are node-1, node-2, and so on.
+        # For variables or a configuration file, return crosswind.Start(command, env={…}, files={name: text}).
         return [PROGRAM, node.name, node.listen["client"], node.listen["raft"], *peers]
 
     class Client:

@@ -12,6 +12,7 @@ from crosswind.reports.words import visible
 
 _TOPIC_WIDTH = 13
 _ENDING_WIDTH = 9
+_ABOUT_VACUOUS = "A VACUOUS test could not have shown its bug. Fix any broken rule first, and then try that test alone, with -k."
 
 
 def topic_lines(outcomes: Sequence[Outcome], width: int, *, colour: bool = False) -> list[str]:
@@ -29,6 +30,8 @@ def topic_lines(outcomes: Sequence[Outcome], width: int, *, colour: bool = False
         lines += [first, *rest]
     if len(ended) < len(outcomes):
         lines.append(f"{len(outcomes) - len(ended)} of the {len(outcomes)} tests did not run.")
+    if any(outcome.ending == "VACUOUS" for outcome in ended):
+        lines += _labelled("", _ABOUT_VACUOUS, width)
     return lines
 
 

@@ -56,6 +56,7 @@ class Elections(Findings):
         for period in periods:
             if period.is_fault_free:
                 self._judge_repeats(period)
+                self._report_slow_settling(period)
             else:
                 self._report_repeats_under_fault(period)
         for before, absence, after in zip(periods, periods[1:], periods[2:], strict=False):
@@ -122,6 +123,15 @@ class Elections(Findings):
         else:
             self._warn(
                 "a node that returned after it was cut off deposed the leader. Raft allows that; pre-vote prevents it"
+            )
+
+    def _report_slow_settling(self, period: Period) -> None:
+        elections = self._begun_between(period.start_ns, self._settled_ns(period))
+        elections = [election for election in elections if election.won_ns < period.end_ns]
+        if len(elections) >= REPEATED:
+            self._warn(
+                f"{len(elections)} leaders lost their terms before all nodes accepted one, although no fault was"
+                " active; check that a refused candidate waits for its timer"
             )
 
     def _report_repeats_under_fault(self, period: Period) -> None:

@@ -70,7 +70,7 @@ class LogOfWrites:
         placed: dict[str, list[Placed]] = defaultdict(list)
         for call in self.acknowledged:
             write = _write_of(call)
-            yield from self._check_committed(call, write, "was acknowledged")
+            yield from self._check_committed(call, write, "was acknowledged", "its entry")
             if write in self._first_indices:
                 placed[write[0]].append(Placed(call, self._first_indices[write], is_command=True))
         if self._conditions.whole_until_ns < max(map(_end_ns, self._reads + self.acknowledged), default=0):
@@ -83,7 +83,9 @@ class LogOfWrites:
             key = str(call.invoke.value[0])
             seen = _writes_seen(call)
             if seen and seen[-1] in self._callers and seen[-1] in self._copies:
-                yield from self._check_committed(call, seen[-1], f"returned {seen[-1][1]}")
+                yield from self._check_committed(
+                    call, seen[-1], f"returned {seen[-1][1]}", "that value's entry"
+                )
             indices = [self._first_indices[write] for write in seen if write in self._first_indices]
             if len(indices) < len(seen) or (not seen and key in self._deleted_keys):
                 continue
@@ -109,8 +111,11 @@ class LogOfWrites:
             if index in self._committed and self._committed[index].term == term
         ]
 
-    def _check_committed(self, call: Call, write: _Write, outcome: str) -> Iterator[Anomaly]:
-        """Check that a write could be committed when a client learned of it, and that no other entry took its place."""
+    def _check_committed(self, call: Call, write: _Write, outcome: str, entry: str) -> Iterator[Anomaly]:
+        """Check that a write could be committed when a client learned of it, and that no other entry took its place.
+
+        outcome, entry: how a finding says what the client saw, and what it calls the write's entry
+        """
         end_ns = _end_ns(call)
         if not self._conditions.can_count(end_ns):
             return
@@ -127,12 +132,12 @@ class LogOfWrites:
         index, term = copies[0]
         first_sent = self._sent[index, term].message
         if end_ns < self._replication.earliest_commit_ns(index):
-            text = f"{name_with_asker(call)} {outcome} before a majority had confirmed its entry, {index}"
+            text = f"{name_with_asker(call)} {outcome} before a majority had confirmed {entry}, {index}"
             yield _anomaly("answered-before-commit", text, [call], first_sent)
         elif write not in self._first_indices and all(copy in self._committed for copy, _ in copies):
             commit = self._committed[index]
             text = (
-                f"{name_with_asker(call)} {outcome}, but its entry {index} of term {term} was never committed: an"
+                f"{name_with_asker(call)} {outcome}, but {entry} {index} of term {term} was never committed: an"
                 f" entry of term {commit.term} took its place"
             )
             yield _anomaly("answered-for-other-entry", text, [call], first_sent, commit.message)

@@ -43,6 +43,8 @@ class LivenessTests(Scenarios):
             raft = _live_cluster(cast(CanTestLiveness, cluster), step)
             ending = await _play(self._scenarios[step.target], raft)
             facts["attempts"] = attempt
+            if attempt > 1 and raft.faults.spans:
+                raft.faults.spans[0]["since"] = "the return of all nodes, for another attempt"
             facts["held"] += raft.faults.spans
             facts["restarts"] += raft.faults.outages.restarts
             if not (isinstance(ending, NotReached) and ending.is_chance):

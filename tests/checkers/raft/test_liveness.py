@@ -131,6 +131,11 @@ def test_only_a_long_stall_of_the_host_leaves_elections_undecided(lag_ms, expect
     assert outcome(recovery(scene.history())) == expected
 
 
+def test_many_elections_after_a_fault_get_a_warning():
+    (warning,) = recovery(Scene().repeat(5, 15, ELECTION).fault("kill", "a", 3, 4).history()).warnings
+    assert "lost their terms before all nodes accepted one" in warning
+
+
 def test_a_returning_node_may_depose_the_leader_unless_pre_vote_is_promised():
     def returns(**promises):
         return recovery(Scene(**promises).cut(ISOLATES_C, 4, 10).repeat(11, 12, ELECTION).history())
