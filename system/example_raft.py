@@ -23,10 +23,14 @@ class Store(crosswind.System):
     # EDIT: the seconds from a leader's death until another node leads, about twice the longest election timeout.
     failover_s = 1
 
+    # EDIT: True if followers answer reads from their own data by design. Lost writes still fail.
+    stale_reads = False
+
     def start(self, node, nodes):
         """Return the command of one node. It runs in `node.directory`, and must keep its data there."""
         # A node must bind exactly its `listen`, and call the others at their `address`, where faults can reach the
-        # traffic. Both are "ip:port". If your server binds 0.0.0.0, add `network = "hosts"` to this class.
+        # traffic. Both are "ip:port". If your server binds 0.0.0.0, or advertises the address that it binds, add
+        # `network = "hosts"` to this class.
         peers = [other.address["raft"] for other in nodes if other.name != node.name]
         # EDIT: your server's arguments. The names are node-1, node-2, and so on.
         # For variables or a configuration file, return crosswind.Start(command, env={…}, files={name: text}).

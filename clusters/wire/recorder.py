@@ -31,6 +31,10 @@ _MAX_WAIT_S = 0.2
 MAX_STORED_BYTES = 2**28
 # If nodes have sent only unreadable traffic for this long, it is probably Raft's. Otherwise it would still be a gap.
 _MAX_UNREADABLE_NS = 3 * 10**9
+_MAY_BYPASS = (
+    "the nodes must use TCP, and dial each other's `address`. If a node advertises the address that it binds, add"
+    ' `network = "hosts"` to the class'
+)
 
 
 class RaftRecorder:
@@ -137,14 +141,14 @@ class RaftRecorder:
                 f"Raft: operations succeed, but no call is read as AppendEntries; {self.summary()}"
             )
         if not self.transcript.message_count:
-            hint = "" if self._why_unread() else "; the nodes must use TCP, and dial each other's `address`"
-            raise ClusterError(f"Raft: operations succeed, but {self.summary()}{hint}")
+            raise ClusterError(f"Raft: operations succeed, but {self.summary()}")
 
     def summary(self) -> str:
         """Say what has been read, for a user who waits for a leader."""
         transcript = self.transcript
         count = f"{transcript.message_count or 'no'} messages of Raft were read between the nodes"
-        return "; ".join(filter(None, [count, *transcript.mapping.describe(), self._why_unread()]))
+        remedy = self._why_unread() or (None if transcript.message_count else _MAY_BYPASS)
+        return "; ".join(filter(None, [count, *transcript.mapping.describe(), remedy]))
 
     def _why_unread(self) -> str | None:
         """Return what may hide Raft's messages, with a remedy."""

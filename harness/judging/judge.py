@@ -23,7 +23,7 @@ from crosswind.checkers.judging import judge as judge_as
 from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.online.stored import StoredOps, in_memory
 from crosswind.checkers.raft.availability import availability
-from crosswind.checkers.raft.messages.verdicts import COMMITTED_LOG, RULES
+from crosswind.checkers.raft.messages.verdicts import COMMITTED_LOG, checkers_of
 from crosswind.checkers.runs.catch_up import missed_snapshot_calls
 from crosswind.checkers.runs.coverage import workload_coverage
 from crosswind.checkers.runs.deletes import about_deletes
@@ -121,7 +121,7 @@ def _checker_names(run: Run, *, has_parts: bool) -> set[str]:
     else:
         names = {*OF_ANY_SYSTEM, *requested} - set(OF_THE_ORCHESTRATOR)
         if run.history.raft:
-            names.update(RULES)
+            names |= checkers_of(run.history)
         if not has_parts and _has_log_of_writes(run):
             names.add(COMMITTED_LOG)
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from crosswind.checkers.history import History
 from crosswind.checkers.raft.messages.verdicts import mapping_of
+from crosswind.checkers.runs.stale_reads import TOO_OLD, may_be_stale
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.checkers.words import count
 from crosswind.reports import isolation, words
@@ -114,6 +115,7 @@ def failure(path: Path, *, colour: bool = False) -> str:
         lines += [*_wrapped(f"also broken: {broken_rule.rule}"), *story(broken_rule)]
     lines += _stuck_threads(run, findings)
     if findings:
+        lines += _if_stale_by_design(measured, findings[0])
         lines += _shorter_run(measured, findings[0])
     outcome = words.OUTCOME[run.validity]
     lines[0] = paint(outcome, run.validity, colour=colour) + lines[0].removeprefix(outcome)
@@ -125,6 +127,15 @@ def _stuck_threads(run: Run, findings: Sequence[RunFinding]) -> list[str]:
         return thread_lines(saved_threads(run, run.history.facts.get("nodes") or ()), run.path, WIDTH)
     by_node = {threads.node: threads for finding in findings for threads in threads_of(run, finding)}
     return thread_lines(list(by_node.values()), run.path, WIDTH)
+
+
+def _if_stale_by_design(measured: Measured, finding: RunFinding) -> list[str]:
+    """Say how a user's Raft allows stale reads, if one needed no fault. Many answer at followers on purpose."""
+    history = measured.history
+    is_users_raft = history.raft is not None and "system" in history.facts
+    if not is_users_raft or measured.faults or may_be_stale(history) or finding.anomaly.kind not in TOO_OLD:
+        return []
+    return ["if reads may be stale by design, set `stale_reads = True` in the class"]
 
 
 def _shorter_run(measured: Measured, finding: RunFinding) -> list[str]:

@@ -12,7 +12,7 @@ from crosswind.reports.words import visible
 
 _TOPIC_WIDTH = 13
 _ENDING_WIDTH = 9
-_ABOUT_VACUOUS = "A VACUOUS test could not have shown its bug. Fix any broken rule first, and then try that test alone, with -k."
+_ABOUT_VACUOUS = "A VACUOUS test could not show its bug. Fix any broken rule, and then try it alone, with -k."
 
 
 def topic_lines(outcomes: Sequence[Outcome], width: int, *, colour: bool = False) -> list[str]:

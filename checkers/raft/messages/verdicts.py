@@ -21,6 +21,7 @@ Rule = Callable[[Recording, Conditions], Iterator[Anomaly]]
 COMMITTED_LOG = "committed-log"
 # The checker whose verdict also tells how the messages were read.
 _FIRST = "single-leader"
+_OF_VOTES = "one-vote"
 MAPPING = "mapping"
 # {a checker that holds nodes to what they have saved: what its pass says about a fault that may erase files}
 _ERASED_PROMISES = {
@@ -81,6 +82,15 @@ _OF_WRITES = _Checker(
 )
 
 
+def checkers_of(history: History) -> set[str]:
+    """Return the names of the `RULES` that apply to a run, which must have a recording."""
+    recording = history.raft
+    assert recording is not None
+    if _only_founder_led(recording, Conditions.of(recording, history)):
+        return set(RULES) - {_OF_VOTES}
+    return set(RULES)
+
+
 @collector_paused()
 def by_messages(name: str, history: History) -> Verdict:
     """Return the verdict of one of Raft's checkers on the messages of a run, which must have a recording."""
@@ -118,6 +128,8 @@ def by_messages(name: str, history: History) -> Verdict:
         evidence[MAPPING] = list(recording.setup.mapping)
         if not recording.setup.tells_operations:
             warnings.append(f"{COMMITTED_LOG} was not checked; it needs crosswind.Raft(operation=…)")
+        if _only_founder_led(recording, conditions):
+            warnings.append(f"{_OF_VOTES} was not checked, since only the cluster's founder has led")
     if promises.acknowledged_entries_stay in checker.rules and not anomalies:
         warnings += islice(suspicious_repairs(recording, conditions), 1)
     verdict = conclude(
@@ -125,7 +137,7 @@ def by_messages(name: str, history: History) -> Verdict:
         summary,
         anomalies=_in_order(anomalies),
         unknown=_gaps(recording),
-        vacuous=_why_vacuous(name, recording),
+        vacuous=_why_vacuous(name, recording, conditions),
         evidence=evidence,
         warnings=warnings,
     )
@@ -166,7 +178,7 @@ def _committed_log(history: History, recording: Recording, conditions: Condition
     log = LogOfWrites(history, recording, conditions)
     figures = {"writes": count(len(log.acknowledged), "acknowledged write")}
     summary, undecided = _as_far_as_decided(_OF_WRITES, figures, conditions)
-    vacuous = _why_vacuous(COMMITTED_LOG, recording)
+    vacuous = _why_vacuous(COMMITTED_LOG, recording, conditions)
     operations = (sent.entry.operation for sent in reversed(recording.reigns.sent.values()))
     example = next(filter(None, operations), None)
     unmatched = [
@@ -237,13 +249,25 @@ def _gaps(recording: Recording) -> list[str]:
     return list(reasons.values())[:ANOMALIES_NAMED]
 
 
-def _why_vacuous(name: str, recording: Recording) -> list[str]:
+def _has_votes(recording: Recording) -> bool:
+    return any(is_accepted(message) for message, _ in recording.ballots)
+
+
+def _only_founder_led(recording: Recording, conditions: Conditions) -> bool:
+    """Return whether one node has elected itself, added the others, and kept its term. Such a run has no votes."""
+    have_members_changed = bool(conditions.why_not_fixed) and not conditions.is_only_suspected
+    return have_members_changed and len(recording.reigns) == 1 and not _has_votes(recording)
+
+
+def _why_vacuous(name: str, recording: Recording, conditions: Conditions) -> list[str]:
     if not recording.messages:
         return ["no message of Raft was read between the nodes"]
-    if not recording.reigns or not any(is_accepted(message) for message, _ in recording.ballots):
-        return [
-            f"no election was read in {count(len(recording.messages), 'message')}; kill or isolate the leader"
-        ]
-    if name not in ("single-leader", "one-vote") and not recording.reigns.committed:
+    needs_votes = name == _OF_VOTES or not _only_founder_led(recording, conditions)
+    if not recording.reigns or (needs_votes and not _has_votes(recording)):
+        remedy = "kill or isolate the leader"
+        if conditions.is_only_suspected:
+            remedy += ", or if one node starts alone and adds the others, write Raft(…, fixed_members=False)"
+        return [f"no election was read in {count(len(recording.messages), 'message')}; {remedy}"]
+    if name not in (_FIRST, _OF_VOTES) and not recording.reigns.committed:
         return ["no leader called an entry committed"]
     return []

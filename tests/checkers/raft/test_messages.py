@@ -9,7 +9,7 @@ from crosswind import Raft
 from crosswind._raft_messages import Message
 from crosswind.checkers.history import History
 from crosswind.checkers.raft.messages.recording import Recording
-from crosswind.checkers.raft.messages.verdicts import by_messages
+from crosswind.checkers.raft.messages.verdicts import by_messages, checkers_of
 from tests.checkers.raft.transcripts import BEGINNING, PAPER, Story, verdicts_on
 from tests.clusters.wire.dialects import Dialect
 from tests.clusters.wire.remedies import follow
@@ -39,6 +39,23 @@ def test_a_whole_recording_passes_and_one_with_a_gap_is_undecided():
 
 def test_a_recording_without_an_election_is_vacuous():
     assert validities(Story(WITHOUT_ELECTION).verdicts()) == {"vacuous"}
+
+
+def test_a_founder_that_keeps_its_term_passes_without_the_checker_of_votes():
+    wire = Story(WITHOUT_ELECTION, fixed_members=False).record()
+    verdicts = verdicts_on(wire)
+    applied = checkers_of(History([], raft=Recording(lambda: wire.lines(object))))
+    assert {verdicts[name].valid for name in applied} == {"yes"}
+    assert set(verdicts) - applied == {"one-vote"}
+    assert "one-vote was not checked" in " ".join(verdicts["single-leader"].warnings)
+
+
+@pytest.mark.parametrize("term", [1, 2])
+def test_only_the_founder_may_lead_without_votes(term):
+    story = Story(
+        WITHOUT_ELECTION + f"c → b  AppendEntries term={term} prev=1@1 [] commit=0", fixed_members=False
+    )
+    assert story.verdicts()["single-leader"].valid != "yes"
 
 
 @pytest.mark.parametrize("has_led", [False, True])
