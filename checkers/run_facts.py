@@ -174,6 +174,7 @@ class ReplicaStandstill(TypedDict):
 
     indices: dict[str, str]  # {node: its index}
     goal: str
+    goal_node: str
     since_ns: int
     until_ns: int
 

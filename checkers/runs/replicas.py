@@ -21,8 +21,8 @@ STANDSTILL = "replica-stands-still"
 _MAX_FAULTS_NAMED = 3
 _LASTING_HARMS = frozenset({"data", "members"})
 _DID_NOT_LAST = (
-    "replicas differed only briefly. Let `state` return the index of exactly its data, which a library's own applied"
-    " index may not be. If it does, this is a bug"
+    "replicas differed, but not while the clients rested. Let `state` return the index of exactly its data, which a"
+    " library's own applied index may not be. If it does, this is a bug"
 )
 
 
@@ -63,8 +63,27 @@ def replicas(history: History) -> Verdict:
     else:
         for node in facts.get("missed_at_end", ()):
             problem = facts.get("problems", {}).get(node, "no other state had its index")
-            warnings.append(f"the `state` of {node} was not compared at the end: {problem}")
+            text = f"the `state` of {node} was not compared at the end: {problem}"
+            if _may_be_broken(history, facts, node):
+                vacuous.append(f"{text}; if it has no replica of this group, return None for it")
+            else:
+                warnings.append(text)
     return conclude(NAME, summary, vacuous=vacuous, warnings=warnings)
+
+
+def _may_be_broken(history: History, facts: ReplicaFacts, node: str) -> bool:
+    """Return whether a node of a healthy cluster has never agreed with another, or gives no state any more."""
+    is_healthy = history.facts.get("recovered") and _lasting_fault(history) is None
+    has_peers = len(facts["agreed"]) > 1
+    is_unproven = not facts["agreed"].get(node) or node in facts.get("problems", {})
+    return bool(is_healthy and has_peers and is_unproven)
+
+
+def _lasting_fault(history: History) -> str | None:
+    """Return a fault that may have left a node out for good."""
+    return next(
+        (fault.nemesis for fault in history.faults() if _LASTING_HARMS.intersection(fault.does.harms)), None
+    )
 
 
 def _difference_in(facts: ReplicaFacts) -> ReplicaDifference | None:
@@ -89,13 +108,12 @@ def _judge_standstill(history: History, standstill: ReplicaStandstill, summary: 
     until_ns = standstill["until_ns"]
     nodes = listed([f"{node} stayed at index {index}" for node, index in standstill["indices"].items()])
     message = (
-        f"{nodes} for {seconds(until_ns - since_ns)} (catch_up_s) after the faults, although another node had applied"
-        f" index {standstill['goal']} before the last writes"
+        f"{nodes} for {seconds(until_ns - since_ns)} (catch_up_s) after the faults, although"
+        f" {standstill.get('goal_node', 'another node')} had applied index {standstill['goal']} before the last writes"
     )
-    for fault in history.faults():
-        if _LASTING_HARMS.intersection(fault.does.harms):
-            warning = f"not judged, since {fault.nemesis} may have left a node out for good: {message}"
-            return conclude(NAME, summary, warnings=[warning])
+    if nemesis := _lasting_fault(history):
+        warning = f"not judged, since {nemesis} may have left a node out for good: {message}"
+        return conclude(NAME, summary, warnings=[warning])
     if lag_within(history.lag, since_ns, until_ns) > (until_ns - since_ns) / 2:
         return conclude(NAME, summary, unknown=[f"{TOO_SLOW}: {message}"], evidence={"host_too_slow": True})
     return conclude(NAME, summary, anomalies=[Anomaly(STANDSTILL, message, time_ns=until_ns)])

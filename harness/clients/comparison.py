@@ -104,13 +104,15 @@ class Comparison:
         recent.append(sample)
 
     def _forget_outdated(self, current: Sequence[Sample]) -> None:
-        """Keep only the current states, and the last ones before a restart. Others may have had an inexact index."""
-        answering_nodes = {sample.node for sample in current}
-        for node, recent in self._recent.items():
+        """Keep only the current states, since an earlier one may have had an inexact index.
+
+        A single node has no other counterpart than its last state before a restart, so it keeps that too.
+        """
+        is_single_node = len(self._recent) == 1
+        for recent in self._recent.values():
             last_by_boot = {sample.boot: sample for sample in recent}
             recent.clear()
-            if node in answering_nodes:
-                recent.extend(last_by_boot.values())
+            recent.extend(sample for sample in last_by_boot.values() if is_single_node or sample in current)
 
     def _at_index_of(self, sample: Sample) -> list[Sample]:
         return [

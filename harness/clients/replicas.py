@@ -34,6 +34,7 @@ _HELPER = "the class calls `self.state` itself, so it counts as a helper; give s
 class _Goal(NamedTuple):
     """The highest index of any replica after the faults, and how many writes had succeeded until then."""
 
+    node: str
     applied: tuple[int, ...]
     write_count: int
 
@@ -96,19 +97,20 @@ class Replicas:
         """Note the index that all replicas must reach. Some learn of a commit only with the next write."""
         await self._compare_once()
         if self._indices:
-            self._goal = _Goal(max(self._indices.values()), self._write_count())
+            node = max(self._indices, key=lambda node: self._indices[node])
+            self._goal = _Goal(node, self._indices[node], self._write_count())
 
     async def at_end(self, *, recovered: bool) -> None:
         if self._state is not None:
             if recovered and self._goal and self._write_count() > self._goal.write_count:
-                await self._wait_for_goal(self._goal.applied)
+                await self._wait_for_goal(self._goal)
             within_s = min(self.catch_up_s, _LAST_COMPARISON_S) if recovered else 0.0
             compared = await self.compare(within_s if len(self._facts["agreed"]) > 1 else 0.0)
             self._facts["missed_at_end"] = sorted(
                 set(self._cluster.nodes) - self._nodes_without_replica - compared
             )
 
-    async def _wait_for_goal(self, goal: tuple[int, ...]) -> None:
+    async def _wait_for_goal(self, goal: _Goal) -> None:
         """Wait until each replica has reached an index, and record those that have stood still below it."""
         started_ns = self._load.recorder.now_ns()
         await self._compare_once()
@@ -116,7 +118,7 @@ class Replicas:
         standing = {
             node: index
             for node, index in self._indices.items()
-            if index < goal and self._facts["agreed"][node]
+            if index < goal.applied and self._facts["agreed"][node]
         }
 
         async def have_all_moved() -> bool:
@@ -133,7 +135,8 @@ class Replicas:
         if indices:
             self._facts["standstill"] = {
                 "indices": indices,
-                "goal": shown_index(goal),
+                "goal": shown_index(goal.applied),
+                "goal_node": goal.node,
                 "since_ns": started_ns,
                 "until_ns": self._load.recorder.now_ns(),
             }

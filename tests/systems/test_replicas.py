@@ -84,7 +84,7 @@ def test_a_replica_that_stands_still_is_found(run):
 def test_an_index_that_runs_ahead_of_its_data_is_no_violation(run):
     verdict = run([INDEX_AHEAD, WITHOUT_RAFT], "kill", time_limit_s=8, rate=30)["replicas"]
     assert verdict.valid is Validity.UNKNOWN
-    assert "differed only briefly" in verdict.summary
+    assert "not while the clients rested" in verdict.summary
 
 
 def test_a_state_that_always_raises_is_vacuous(run):

@@ -107,6 +107,9 @@ class _Follower:
         promised_index = self.promise.entry_index if self.promise else 0
         if promise and promise.term == self.term and promise.entry_index >= promised_index:
             self.promise = promise
+            # An entry of this term has replaced all that an earlier leader had put after it.
+            if promise.entry_term == self.term >= self.election_term:
+                self.max_old_index = 0
 
 
 class _Refusals:

@@ -61,19 +61,21 @@ class Links:
             return None
         return (
             f"{', '.join(groups[0])} and {', '.join(groups[1])} have a leader each, and never spoke to each other."
-            f" Name the voters of one Raft group, as in Raft(…, voters={groups[0]})"
+            " If they should be one Raft group, the cluster has split. Otherwise name the voters of one group, as in"
+            f" Raft(…, voters={groups[0]})"
         )
 
     def _groups_by_ports(self) -> str | None:
         # One group may use several ports, but it begins its log only once.
         ports_by_start = defaultdict(list)
-        for port_name, claim in sorted(self._first_claims.items()):
-            if port_name and port_name in self._first_entries:
-                ports_by_start[claim, self._first_entries[port_name]].append(port_name)
+        for port_name, start in sorted(self._first_entries.items()):
+            if port_name:
+                # A group whose founder starts alone has no first election.
+                ports_by_start[self._first_claims.get(port_name), start].append(port_name)
         for names in ports_by_start.values():
             if len(names) > 1:
                 return (
-                    f"the ports {' and '.join(names)} each have a first election and a log of their own."
+                    f"the ports {' and '.join(names)} each begin a log of their own."
                     f" Name the port of one Raft group, as in Raft(…, port={literal(names[0])})"
                 )
         return None

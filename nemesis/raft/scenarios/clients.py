@@ -13,6 +13,7 @@ from crosswind.nemesis.raft.scenarios.steps import (
     require_leader,
     strand_entries,
 )
+from crosswind.nemesis.raft.traffic import Sent
 
 # The first index may go to the successor's empty entry, which many systems never pass to their state machine.
 _WAITING_WRITES = 2
@@ -120,11 +121,7 @@ async def unknown_outcome(raft: RaftCluster) -> None:
     the write takes effect twice.
     """
     leader = raft.initial_leader
-    raft.cut("append-reply", to=leader, where=raft.has_new_entry)
-    write = raft.write(leader)
-    await raft.expect(
-        "a follower has an entry that its leader cannot commit", "append-reply", where=raft.has_new_entry
-    )
+    write = await _write_unacknowledged(raft, leader, raft.last_index + 1)
     raft.isolate(leader)
     await raft.depose(leader)
 
@@ -132,7 +129,34 @@ async def unknown_outcome(raft: RaftCluster) -> None:
     elected = await replace_leader(raft)
     raft.connect(elected.leader, leader)
     await raft.finish(write)
-    read = raft.read_all(elected.leader)
+    await _read_all(raft, elected.leader)
+
+    # This time the leader hears nothing, until it or its client gives up.
+    raft.isolate(leader)
+    log_end = max(append.last_index or 0 for append in raft.sent("append", sender=elected.leader))
+    await raft.finish(await _write_unacknowledged(raft, elected.leader, log_end + 1))
+    last_leader, _, voter = await raft.elect(elected.leader, elected.voter)
+    raft.connect(last_leader, voter)
+    await raft.commit(last_leader)
+    await _read_all(raft, last_leader)
+
+
+async def _write_unacknowledged(raft: RaftCluster, leader: str, index: int) -> asyncio.Task[bool]:
+    """Let a follower take a write's entry, and cut its acknowledgement. Return the write, which now waits."""
+
+    def has_entry(reply: Sent) -> bool:
+        return reply.reaches(index)
+
+    raft.cut("append-reply", to=leader, where=has_entry)
+    write = raft.write(leader)
+    await raft.expect(
+        "a follower has an entry that its leader cannot commit", "append-reply", where=has_entry
+    )
+    return write
+
+
+async def _read_all(raft: RaftCluster, successor: str) -> None:
+    read = raft.read_all(successor)
     await raft.finish(read)
     raft.require("the successor answers a read", read.done() and read.result())
 

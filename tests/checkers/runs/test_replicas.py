@@ -73,6 +73,23 @@ def test_only_a_difference_that_lasts_is_a_violation(first, then, valid):
     assert replicas(compared(during_write, at_rest)).valid == valid
 
 
+@pytest.mark.parametrize(("restored", "valid"), [("new", "unknown"), ("old", "no")])
+def test_an_inexact_state_from_before_a_kill_does_not_last(restored, valid):
+    after_restart = [sample("a", 6, "new"), sample("c", 6, restored, boot=2)]
+    assert replicas(compared([sample("c", 6, "old")], after_restart)).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("agreeing", "problems", "valid"),
+    [("ab", {}, "vacuous"), ("abc", {"c": "KeyError"}, "vacuous"), ("abc", {}, "yes")],
+)
+def test_a_node_that_never_agreed_or_gives_no_state_does_not_pass(agreeing, problems, valid):
+    history = compared([sample(node, 5, 1) for node in agreeing])
+    history.facts["recovered"] = True
+    history.facts["replicas"] |= {"missed_at_end": ["c"], "problems": problems}
+    assert replicas(history).valid == valid
+
+
 def test_a_brief_difference_hides_no_later_one():
     brief = [sample("a", 5, "old"), sample("b", 5, "new")]
     equal = [sample(node, 6, "new") for node in "ab"]
