@@ -300,11 +300,23 @@ class RaftCluster:
             raise TypeError(
                 'this scenario ends a node, so it needs @raft_scenario(crash="kill") or "power-off"'
             )
+        is_ready = await self._until(lambda: not self._outages.awaits(node), self._timeout_s)
+        self.require("a node is ready before it is ended again", is_ready)
         await self._outages.crash(node, self._crash, torn=torn)
 
     async def start(self, *nodes: str) -> None:
-        """Start nodes again after `crash`."""
-        await self._outages.start(nodes, self._timeout_s)
+        """Start nodes again after `crash`. Wait until they are ready, or until one of them stands for election.
+
+        Some nodes, such as etcd's, are ready only once they have a leader.
+        """
+        is_new = self.from_now()
+        await self._outages.start(nodes, 0.0)
+
+        def is_up() -> bool:
+            are_ready = not any(map(self._outages.awaits, nodes))
+            return are_ready or bool(self.sent(*CANDIDACY, sender=nodes, where=is_new))
+
+        await self._until(is_up, self._timeout_s)
 
     async def pause(self, node: str) -> None:
         await self._outages.pause(node)

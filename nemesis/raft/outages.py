@@ -40,6 +40,10 @@ class Outages:
         """Return whether a `start` still waits for its nodes to be ready."""
         return not all(start.done() for _, start in self._starts)
 
+    def awaits(self, node: str) -> bool:
+        """Return whether a `start` still waits for this node, or for one that was started with it."""
+        return any(node in nodes and not start.done() for nodes, start in self._starts)
+
     async def crash(self, node: str, how: Crash, *, torn: bool = False) -> None:
         # A start that still waits for this node would take its end for a failure.
         if unready := [start for nodes, start in self._starts if node in nodes]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
 from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, STEP_DOWN_MOMENTS, Elected, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached, RuledOut
@@ -118,6 +119,10 @@ async def late_vote(raft: RaftCluster) -> None:
     await raft.depose(candidate)
     raft.release("pre-vote", sender=candidate)
     raft.release("vote", sender=candidate, to=voter)
+    # Otherwise the voter's own candidacies could keep it ahead of the candidate's terms.
+    raft.release(
+        "vote", sender=voter, to=candidate, where=lambda request: request.term > raft.term_of(candidate)
+    )
     raft.release(*BALLOTS, to=candidate)
     raft.hold("vote-reply", to=candidate, where=is_granted)
     vote = await raft.expect("the voter grants its vote", "vote-reply", to=candidate, where=is_granted)
@@ -137,11 +142,23 @@ async def late_vote(raft: RaftCluster) -> None:
 
 
 async def _elect_without_old_leader(raft: RaftCluster) -> Elected:
-    """End the leader, and let the followers elect one of them for the very next term."""
+    """End the leader, and let the followers elect one of them for a term in which the old leader can stand too."""
     await raft.crash(raft.initial_leader)
     elected = await raft.elect(*raft.initial_followers)
-    raft.require("the followers agree in their first election", elected.term == raft.term + 1)
+    if raft.sent("pre-vote"):  # Such a node cannot raise its term alone.
+        raft.require("the followers agree in their first election", elected.term == raft.term + 1)
     return elected
+
+
+async def _raise_term(raft: RaftCluster, node: str, term: int) -> None:
+    """Let a node that is down stand unheard until it has reached a term, and end it again.
+
+    A voter may refuse while it still knows a leader, as in hashicorp/raft. The first election then always fails.
+    """
+    step = "the second candidate reaches the term before the vote"
+    await raft.start(node)
+    await raft.expect(step, "vote", sender=node, where=lambda request: request.term >= term)
+    await raft.crash(node)
 
 
 async def _depose_beside_paused_voter(raft: RaftCluster, voter: str) -> None:
@@ -164,6 +181,8 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent |
     """
     rival = raft.initial_leader
     await raft.crash(voter)
+    if term > raft.term + 1:
+        await _raise_term(raft, rival, term - 1)
     raft.hold(*CANDIDACY, sender=rival, to=voter)
     if raft.attempt % 2 == 0:
         # The rival's timer expires in a pause, so that it stands before the voter does.
@@ -275,6 +294,8 @@ async def _ask_until_one_wins(raft: RaftCluster, rivals: tuple[str, str], voter:
         ]
         # The later candidate has more time left to use its vote.
         second, first = sorted(requests, key=lambda request: request.number)
-        if is_granted(await raft.answer("the first candidate asks the voter", first)):
-            return first, second
+        # A voter that counts ticks has not noticed its pause, and ignores requests while it trusts the old leader.
+        with contextlib.suppress(NotReached):
+            if is_granted(await raft.answer("the first candidate asks the voter", first)):
+                return first, second
     raise NotReached("the voter grants the first candidate's request")
