@@ -46,6 +46,7 @@ _SNAPSHOT_FAULTS = {
 }
 # Those with the fewest reads come first, since they leave a follower behind at the least cost.
 _DATA_WORKLOADS = ("set", "append", "register", "counter")
+_NOT_IDEMPOTENT = ("append", "counter")
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,8 +176,11 @@ def _drafts_of_further_faults(
 
 def _drafts_of_replicas(workloads: Sequence[str], *, has_state: bool) -> Iterator[_Draft]:
     """Yield the tests of the code around Raft. They use several workloads, since each fills another part of a state."""
-    for (fault, sentence), workload in zip(_SNAPSHOT_FAULTS.items(), cycle(workloads)):
-        yield _Draft(fault, sentence, "snapshots", workload, (fault,), {"rate": _RAFT_RATE})
+    workload_of = dict(zip(_SNAPSHOT_FAULTS, cycle(workloads)))
+    # A snapshot that is ahead of its index makes a node apply entries twice. Sets and registers hide that.
+    workload_of["snapshot-kill"] = next((name for name in workloads if name in _NOT_IDEMPOTENT), workloads[0])
+    for fault, sentence in _SNAPSHOT_FAULTS.items():
+        yield _Draft(fault, sentence, "snapshots", workload_of[fault], (fault,), {"rate": _RAFT_RATE})
 
     # Without `state`, one test is enough to say what the class lacks.
     compared_workloads = workloads if has_state else workloads[:1]

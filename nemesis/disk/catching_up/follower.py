@@ -58,12 +58,13 @@ class Follower:
         """Return how often a node has reached each crash point in this run."""
         return Counter((await self._cluster.points_seen())[node])
 
-    async def end(self, nodes: Sequence[str], *, cut_power: bool = False) -> None:
+    async def end(self, nodes: Sequence[str], *, cut_power: bool = False, torn: bool = False) -> None:
+        """Kill nodes, or cut their power. torn: whether the first sectors of their unsynced writes may survive"""
         self._down += nodes
         self._starting = [node for node in self._starting if node not in nodes]
         self._in_force.silence(nodes, "down")
         if cut_power:
-            reports = await self._cluster.cut_power(nodes, None)
+            reports = await self._cluster.cut_power(nodes, self._step_number if torn else None)
         else:
             reports = await self._cluster.kill(nodes, lose_unsynced=False)
         if complaints := not_gone(reports, nodes):

@@ -80,7 +80,9 @@ class Interruption:
             if moment == IN_TRANSIT:
                 is_hit = await follower.start_with_broken_transfer(within_s)
             else:
-                is_hit = await follower.start_until(moment, within_s) and await self._strike(harm)
+                # The missed entries come in one large write, which a power loss can end within a record.
+                torn = moment.point.startswith("before sync") and moment.point not in survey.rare_points()
+                is_hit = await follower.start_until(moment, within_s) and await self._strike(harm, torn=torn)
         if is_hit:
             self.facts |= {"point": moment.point, "harm": harm, "phase": "catch-up"}
         await follower.restore()
@@ -111,12 +113,12 @@ class Interruption:
         _: bool = await until(has_begun, within_s, POLL_S, what=f"{self._node} to catch up")
         await self._replicas.compare(within_s)
 
-    async def _strike(self, harm: str) -> bool:
+    async def _strike(self, harm: str, *, torn: bool) -> bool:
         """Hit the node while its disk holds it. Return whether that had an effect."""
         if harm == RESET:
             return await self._follower.reset_connections() > 0
         await asyncio.sleep(HOLD_S)  # The node may acknowledge what it has not saved.
-        await self._follower.end([self._node], cut_power=harm == POWER)
+        await self._follower.end([self._node], cut_power=harm == POWER, torn=torn)
         return True
 
     async def _expect_write(self, survey: Survey) -> None:
