@@ -24,6 +24,8 @@ async def strand_entries(raft: RaftCluster, count: int) -> list[asyncio.Task[boo
         sender=raft.initial_leader,
         where=raft.has_new_entry,
     )
+    # A client may read before it writes, which needs the followers.
+    await raft.wait(REQUEST_ARRIVES)
     raft.isolate(raft.initial_leader)
     return writes
 
