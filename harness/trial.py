@@ -577,6 +577,12 @@ class Trial:
         except TimeoutError:
             if not timeout.expired():  # The error came from the block itself.
                 raise
+        except asyncio.CancelledError:
+            # After a stall of the loop, the block may await the cancelled faults before the timeout has fired.
+            this_task = asyncio.current_task()
+            is_interrupted = this_task is None or this_task.cancelling() > 0
+            if is_interrupted or timeout.when() is None:
+                raise
         finally:
             if abort_task is not None:
                 abort_task.cancel()
