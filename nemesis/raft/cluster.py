@@ -300,7 +300,7 @@ class RaftCluster:
             raise TypeError(
                 'this scenario ends a node, so it needs @raft_scenario(crash="kill") or "power-off"'
             )
-        is_ready = await self._until(lambda: not self._outages.awaits(node), self._timeout_s)
+        is_ready = await self._until(lambda: self.is_ready(node), self._timeout_s)
         self.require("a node is ready before it is ended again", is_ready)
         await self._outages.crash(node, self._crash, torn=torn)
 
@@ -313,10 +313,14 @@ class RaftCluster:
         await self._outages.start(nodes, 0.0)
 
         def is_up() -> bool:
-            are_ready = not any(map(self._outages.awaits, nodes))
+            are_ready = all(map(self.is_ready, nodes))
             return are_ready or bool(self.sent(*CANDIDACY, sender=nodes, where=is_new))
 
         await self._until(is_up, self._timeout_s)
+
+    def is_ready(self, node: str) -> bool:
+        """Return whether a node's last `start` has ended."""
+        return not self._outages.awaits(node)
 
     async def pause(self, node: str) -> None:
         await self._outages.pause(node)

@@ -15,6 +15,7 @@ MAX_ELECTIONS = 4
 # In a close race, two nodes stand within this share of a moment.
 _CLOSE_RACE = 0.4
 _SECOND_REQUEST = "a second candidate asks the restarted node in the same term"
+_READY_ALONE = "the second candidate is ready without a leader"
 _NO_SECOND_CANDIDATE = "the restarted node refuses the pre-vote, so no second candidate stands"
 
 
@@ -145,9 +146,16 @@ async def _elect_without_old_leader(raft: RaftCluster) -> Elected:
     """End the leader, and let the followers elect one of them for a term in which the old leader can stand too."""
     await raft.crash(raft.initial_leader)
     elected = await raft.elect(*raft.initial_followers)
-    if raft.sent("pre-vote"):  # Such a node cannot raise its term alone.
+    can_raise_term = not raft.sent("pre-vote") and _READY_ALONE not in raft.missed
+    if not can_raise_term:
         raft.require("the followers agree in their first election", elected.term == raft.term + 1)
     return elected
+
+
+async def _start_alone(raft: RaftCluster, node: str) -> None:
+    await raft.start(node)
+    # A pre-vote spends no term, so such a node may stand before it is ready.
+    raft.require(_READY_ALONE, raft.is_ready(node) or raft.sent("pre-vote"))
 
 
 async def _raise_term(raft: RaftCluster, node: str, term: int) -> None:
@@ -156,7 +164,7 @@ async def _raise_term(raft: RaftCluster, node: str, term: int) -> None:
     A voter may refuse while it still knows a leader, as in hashicorp/raft. The first election then always fails.
     """
     step = "the second candidate reaches the term before the vote"
-    await raft.start(node)
+    await _start_alone(raft, node)
     await raft.expect(step, "vote", sender=node, where=lambda request: request.term >= term)
     await raft.crash(node)
 
@@ -184,15 +192,15 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent |
     if term > raft.term + 1:
         await _raise_term(raft, rival, term - 1)
     raft.hold(*CANDIDACY, sender=rival, to=voter)
-    if raft.attempt % 2 == 0:
+    if raft.attempt % 2 == 0 and _READY_ALONE not in raft.missed:
         # The rival's timer expires in a pause, so that it stands before the voter does.
-        await raft.start(rival)
+        await _start_alone(raft, rival)
         await raft.pause(rival)
         await raft.wait(2)
         await raft.start(voter)
         await raft.resume(rival)
     else:
-        # Some nodes connect only at their start, and rarely try again.
+        # Some nodes connect only at their start, and rarely try again. Others are never ready alone.
         await raft.start(voter, rival)
 
     raft.release(*BALLOTS, sender=voter, to=rival)
