@@ -166,14 +166,19 @@ async def late_snapshot(raft: RaftCluster) -> None:
 
     # A follower that wakes up may stand at once. So any node may lead from here on.
     await raft.resume(follower)
+    await raft.watch_for(*CANDIDACY, sender=follower, moments=REQUEST_ARRIVES)
+
+    def is_current_snapshot(sent: Sent) -> bool:
+        return sent.kind == "snapshot" and sent.term >= raft.term_of(follower)
+
     raft.release()
-    raft.hold("snapshot", to=follower)
+    raft.hold(to=follower, where=is_current_snapshot)
 
     def has_caught_up(reply: Sent) -> bool:
         return reply.kind == "append-reply" and reply.sender == follower and raft.has_new_entry(reply)
 
     step = "the leader sends a snapshot"
-    old = await raft.expect(step, where=lambda sent: sent.kind == "snapshot" or has_caught_up(sent))
+    old = await raft.expect(step, where=lambda sent: is_current_snapshot(sent) or has_caught_up(sent))
     if not raft.sent("snapshot"):
         raise RuledOut(f"a follower that lacks {ENTRIES_FOR_SNAPSHOT} writes gets them without a snapshot")
     raft.require(step, old.kind == "snapshot")
