@@ -52,7 +52,7 @@ class _Follower:
 
     max_index, max_commit: the highest in those of the leader's requests that the node may have accepted
     election_term: the latest in which it has asked, or has been asked, for a vote since then
-    first_match_index: that of its first success whose request is not known
+    first_match_index: that of its first success whose request is not known, or 0 if that index binds it
     max_old_index: the highest at which it may have an entry that this leader has not sent
     """
 
@@ -100,9 +100,9 @@ class _Follower:
         """
         if not is_paired and reply.term == self.term:
             if self.first_match_index is None:
-                self.first_match_index = reply.match_index
-            is_from_this_leader = self.max_old_index < (reply.match_index or 0) <= self.max_index
-            if reply.match_index == self.first_match_index and not is_from_this_leader:
+                is_from_this_leader = self.max_old_index < (reply.match_index or 0) <= self.max_index
+                self.first_match_index = 0 if is_from_this_leader else reply.match_index
+            if reply.match_index == self.first_match_index:
                 return
         promised_index = self.promise.entry_index if self.promise else 0
         if promise and promise.term == self.term and promise.entry_index >= promised_index:

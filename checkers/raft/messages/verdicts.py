@@ -82,10 +82,13 @@ _OF_WRITES = _Checker(
 )
 
 
+@collector_paused()
 def checkers_of(history: History) -> set[str]:
     """Return the names of the `RULES` that apply to a run, which must have a recording."""
     recording = history.raft
     assert recording is not None
+    if recording.setup.misfit or _has_votes(recording):
+        return set(RULES)
     if _only_founder_led(recording, Conditions.of(recording, history)):
         return set(RULES) - {_OF_VOTES}
     return set(RULES)
