@@ -30,6 +30,8 @@ STEP_MOMENTS = 1 / MOMENT_SHARE
 _TWO_ELECTIONS = 4.0
 # A leader with check-quorum steps down by itself within this many moments.
 STEP_DOWN_MOMENTS = 5.0
+# The pause after a write that a leader has refused.
+_RETRY_MOMENTS = 0.5
 # New messages end a wait at once. Deliveries and clients' answers are noticed at this interval.
 _POLL_S = 0.01
 
@@ -387,10 +389,20 @@ class RaftCluster:
         await asyncio.wait(operations, timeout=self._timeout_s)
 
     async def commit(self, leader: str) -> None:
-        """Write at a leader, and wait for its acknowledgement."""
-        write = self.write(leader)
-        await asyncio.wait([write], timeout=self._timeout_s)
-        self.require(f"{leader} acknowledges a write", write.done() and write.result())
+        """Write at a leader, and wait for its acknowledgement.
+
+        A new leader may refuse clients until its first entry is committed. So another write follows a failed one.
+        """
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + self._timeout_s
+        while True:
+            write = self.write(leader)
+            await asyncio.wait([write], timeout=deadline_s - loop.time())
+            if write.done() and write.result():
+                return
+            has_time = loop.time() + self._moment_s < deadline_s
+            self.require(f"{leader} acknowledges a write", has_time and self.leads(leader))
+            await self.wait(_RETRY_MOMENTS)
 
     async def wait_for_clients(self) -> None:
         """Wait a moment for the answers that clients still expect."""
