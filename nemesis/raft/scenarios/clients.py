@@ -128,6 +128,8 @@ async def unknown_outcome(raft: RaftCluster) -> None:
     # The successor has the entry, because it needs the vote of the other follower.
     elected = await replace_leader(raft)
     raft.connect(elected.leader, leader)
+    # Without pre-votes, the old leader may have reached a term that would depose its successor.
+    raft.cut(sender=leader, where=lambda sent: sent.body.term > elected.term)
     await raft.finish(write)
     await _read_all(raft, elected.leader)
 
