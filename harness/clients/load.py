@@ -61,7 +61,8 @@ class Load:
     last_write: the value of the last acknowledged write, or None
     rests:   whether the clients begin no operations, because a scenario has taken over
     holds:   how many comparisons of replicas need the clients to rest too
-    hurries: whether a client begins its next operation right after a success. write_count: the acknowledged writes
+    write_count: the acknowledged writes
+    hurries_until: up to this `total_write_count`, a client begins its next operation right after a success
     observers: like `besides`, but they use no client, and always run on the event loop
     commits: what the final reads must show, if the consistency model does not demand it
     """
@@ -83,7 +84,7 @@ class Load:
         self.recovered = False
         self.rests = False
         self.holds = 0
-        self.hurries = False
+        self.hurries_until = 0
         self.write_count = 0
         self.observers: list[Callable[[asyncio.Event], Work]] = []
         self._resting_slots: set[int] = set()
@@ -379,7 +380,7 @@ class Load:
                     back_off_s = 0.0 if completion.type == "ok" else self._back_off_s(client, completion)
                     if back_off_s:
                         due_s = max(due_s, now_s() + back_off_s)
-                    elif self.hurries and completion.type == "ok":
+                    elif self._hurries and completion.type == "ok":
                         due_s = now_s()
                     if meter is not None:
                         meter.note(slot.number, woke_ns, invocation, completion, back_off_s)
@@ -390,6 +391,15 @@ class Load:
                             break
             finally:
                 await client.close()
+
+    @property
+    def total_write_count(self) -> int:
+        return sum(load.write_count for load in self.loads)
+
+    @property
+    def _hurries(self) -> bool:
+        # The clients end their hurry themselves, because their threads and their traffic can starve the event loop.
+        return self.hurries_until > 0 and self.total_write_count < self.hurries_until
 
     async def _rest(self, slot: Slot, stop: asyncio.Event) -> None:
         self._resting_slots.add(slot.number)

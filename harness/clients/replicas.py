@@ -98,11 +98,11 @@ class Replicas:
         await self._compare_once()
         if self._indices:
             node = max(self._indices, key=lambda node: self._indices[node])
-            self._goal = _Goal(node, self._indices[node], self._write_count())
+            self._goal = _Goal(node, self._indices[node], self._load.total_write_count)
 
     async def at_end(self, *, recovered: bool) -> None:
         if self._state is not None:
-            if recovered and self._goal and self._write_count() > self._goal.write_count:
+            if recovered and self._goal and self._load.total_write_count > self._goal.write_count:
                 await self._wait_for_goal(self._goal)
             within_s = min(self.catch_up_s, _LAST_COMPARISON_S) if recovered else 0.0
             compared = await self.compare(within_s if len(self._facts["agreed"]) > 1 else 0.0)
@@ -163,22 +163,19 @@ class Replicas:
 
     async def write_many(self, count: int, within_s: float) -> int:
         loads = self._load.loads
-        count_before = self._write_count()
+        count_before = self._load.total_write_count
 
         def written() -> int:
-            return self._write_count() - count_before
+            return self._load.total_write_count - count_before
 
         for load in loads:
-            load.hurries = True
+            load.hurries_until = count_before + count
         try:
             await until(lambda: written() >= count, within_s, _POLL_S / 2, what=f"{count} writes")
         finally:
             for load in loads:
-                load.hurries = False
+                load.hurries_until = 0
         return written()
-
-    def _write_count(self) -> int:
-        return sum(load.write_count for load in self._load.loads)
 
     async def _follow_faults(self) -> None:
         recorder = self._load.recorder

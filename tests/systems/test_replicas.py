@@ -30,16 +30,19 @@ UNREPORTED_FAILURE = Edit("transport.go", "t.raft.ReportSnapshot(message.To, raf
 MERGING_RESTORE = Edit("machine.go", "\t*m = *newMachine()\n", "")
 _DECODE = "\tmust(json.Unmarshal(data, m))\n"
 FORGOTTEN_REVISION = Edit("machine.go", _DECODE, _DECODE + "\tm.Revision = 0\n")
-_DECLARES = "\tvar command Command\n"
-INDEX_AHEAD = Edit(
-    "node.go", _DECLARES, "\tn.mutex.Unlock()\n\ttime.Sleep(tick)\n\tn.mutex.Lock()\n" + _DECLARES
-)
 
 _ASKS = 'reply = self._ask(node, "state")\n'
 # node-2 acknowledges all entries, but its state stays as it was after about 100 of them. No client can tell.
 _FREEZES = """        if node.name == "node-2" and reply["applied"] > 100:
             reply = vars(self).setdefault("frozen", reply)
 """
+# node-2 shows the data of an index only from the third call on.
+_LAGS = """        calls = vars(self).setdefault("calls", [])
+        calls.append((node.name, reply["applied"]))
+        if node.name == "node-2" and calls.count((node.name, reply["applied"])) <= 2:
+            reply["data"] = {}
+"""
+INDEX_AHEAD = Edit("store.py", _ASKS, _ASKS + _LAGS)
 FROZEN_STATE = [
     Edit("store.py", _ASKS, _ASKS + _FREEZES),
     Edit("store.py", "failover_s = 1.0", "failover_s = 1.0\n    catch_up_s = 3"),
@@ -82,7 +85,7 @@ def test_a_replica_that_stands_still_is_found(run):
 
 
 def test_an_index_that_runs_ahead_of_its_data_is_no_violation(run):
-    verdict = run([INDEX_AHEAD, WITHOUT_RAFT], "kill", time_limit_s=8, rate=30)["replicas"]
+    verdict = run([INDEX_AHEAD, WITHOUT_RAFT], "none", time_limit_s=3)["replicas"]
     assert verdict.valid is Validity.UNKNOWN
     assert "not while the clients rested" in verdict.summary
 
