@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import cached_property, lru_cache
 from urllib.parse import parse_qsl
 
 import h11
@@ -16,6 +17,9 @@ from crosswind.clusters.wire.decoders.json_body import Decompressor, JsonObjects
 # h11 parses a reply only after a request. Of that request, it only matters whether it was HEAD.
 _GET = h11.Request(method="GET", target="/", headers=[("Host", "node")])
 _HEAD = h11.Request(method="HEAD", target="/", headers=[("Host", "node")])
+# The heads of messages up to this size are cached. A longer message costs far more than its head.
+_MAX_CACHED_BYTES = 4096
+_END_OF_HEAD = b"\r\n\r\n"
 
 
 class _Reading:
@@ -23,9 +27,7 @@ class _Reading:
 
     def __init__(self, call: Call, answers: h11.Request | None = None) -> None:
         self.call = call
-        self.parser = h11.Connection(h11.CLIENT if answers else h11.SERVER)
-        if answers:
-            self.parser.send(_HEAD if answers.method == b"HEAD" else _GET)
+        self.answered_method = answers.method if answers else None
         self._answers = answers
         self._etcd_body: rafthttp.EtcdBody | None = None
         self._objects = JsonObjects()
@@ -33,8 +35,12 @@ class _Reading:
         self._ends_with_connection = False
         self._is_empty = True
 
+    @cached_property
+    def parser(self) -> h11.Connection:
+        return _new_parser(self.answered_method)
+
     def begin(self, head: h11.Request | h11.Response) -> None:
-        headers = dict(head.headers)
+        headers = {name.lower(): value for name, value in head.headers.raw_items()}
         if headers.get(b"content-encoding", b"").lower() in (b"gzip", b"x-gzip", b"deflate"):
             self._decompressor = Decompressor()
         if isinstance(head, h11.Request):
@@ -95,14 +101,17 @@ class JsonOverHttp:
 
     def feed(self, is_reply: bool, data: bytes) -> Iterator[Call]:
         while data:
-            reading = self._readings.pop(is_reply, None) or self._begin(is_reply)
+            reading = self._readings.pop(is_reply, None)
+            if reading is None:
+                reading = self._begin(is_reply)
+                if whole_message := _split_whole_message(data, reading.answered_method):
+                    yield from self._read_whole(reading, *whole_message)
+                    return
+
             reading.parser.receive_data(data)
             while not isinstance(event := _next_event(reading.parser), h11.EndOfMessage):
-                if isinstance(event, h11.Request):
-                    reading.begin(event)
-                    self._unanswered.append((reading.call, event))
-                elif isinstance(event, h11.Response):
-                    reading.begin(event)
+                if isinstance(event, h11.Request | h11.Response):
+                    self._read_head(reading, event)
                 elif isinstance(event, h11.Data):
                     yield from reading.add(event)
                 elif not isinstance(event, h11.InformationalResponse):
@@ -110,6 +119,17 @@ class JsonOverHttp:
                     return
             yield from reading.end()
             data, _ = reading.parser.trailing_data
+
+    def _read_whole(self, reading: _Reading, head: h11.Request | h11.Response, body: bytes) -> Iterator[Call]:
+        self._read_head(reading, head)
+        if body:
+            yield from reading.add(h11.Data(body))
+        yield from reading.end()
+
+    def _read_head(self, reading: _Reading, head: h11.Request | h11.Response) -> None:
+        reading.begin(head)
+        if isinstance(head, h11.Request):
+            self._unanswered.append((reading.call, head))
 
     def _begin(self, is_reply: bool) -> _Reading:
         if not is_reply:
@@ -119,6 +139,48 @@ class JsonOverHttp:
             return _Reading(Call("", 0, has_schema=False), _GET)
         call, request = self._unanswered.popleft()
         return _Reading(Call(call.name, call.channel, has_schema=False), request)
+
+
+def _new_parser(answered_method: bytes | None) -> h11.Connection:
+    """Return a parser for the reply to this method, or for a request if it is None."""
+    if answered_method is None:
+        return h11.Connection(h11.SERVER)
+    parser = h11.Connection(h11.CLIENT)
+    parser.send(_HEAD if answered_method == b"HEAD" else _GET)
+    return parser
+
+
+def _split_whole_message(
+    data: bytes, answered_method: bytes | None
+) -> tuple[h11.Request | h11.Response, bytes] | None:
+    """Return the head and the body, if the data is exactly one short message without chunks.
+
+    A node that sends each message in a POST repeats a few heads all the time. Parsing each of them again would cost
+    as much as all other work on a message.
+    """
+    if len(data) > _MAX_CACHED_BYTES:
+        return None
+    lines, end, body = data.partition(_END_OF_HEAD)
+    head = _parse_head(lines + end, len(body), answered_method) if end else None
+    return (head, body) if head else None
+
+
+@lru_cache(maxsize=1024)
+def _parse_head(
+    data: bytes, body_size: int, answered_method: bytes | None
+) -> h11.Request | h11.Response | None:
+    """Return the head in the data, if h11 ends its message after exactly so many further bytes."""
+    body = bytes(body_size)
+    parser = _new_parser(answered_method)
+    parser.receive_data(data + body)
+    try:
+        head = parser.next_event()
+        if parser.trailing_data[0] != body or (body and parser.next_event() != h11.Data(body)):
+            return None
+        has_ended = isinstance(parser.next_event(), h11.EndOfMessage)
+    except h11.ProtocolError:
+        return None
+    return head if has_ended and isinstance(head, h11.Request | h11.Response) else None
 
 
 def _next_event(parser: h11.Connection) -> object:

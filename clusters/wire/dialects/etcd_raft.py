@@ -82,7 +82,7 @@ def _entry(entry: Fields) -> Fields:
 
 def _find(value: object, envelope: Fields, depth: int) -> list[Fields]:
     """Return the messages in a value, each with the short fields around it. Raises ValueError."""
-    if not value or depth > _MAX_DEPTH:
+    if not value or isinstance(value, int) or depth > _MAX_DEPTH:
         return []
     if isinstance(value, list):
         batch = [_find(item, envelope, depth) for item in value]
@@ -95,6 +95,10 @@ def _find(value: object, envelope: Fields, depth: int) -> list[Fields]:
     parts = _numbered(value) if isinstance(value, bytes) else value
     if not isinstance(parts, Mapping):
         return []
+    if len(parts) == 1:  # No label stands beside this part.
+        (only_part,) = parts.values()
+        return _find(only_part, envelope, depth + 1)
+
     # A short message is no label. Otherwise the names of the labels inside it would depend on its length.
     labels = {
         name: part
