@@ -26,6 +26,8 @@ LOST = 4  # why traffic is missing
 _HEADER = struct.Struct("<BI?qI")
 # In base64, this fits into a line of pipe.py.
 _BATCH_BYTES = 2**20
+# The harness injects no fault while it decodes a batch. Fewer events would cost more requests after a backlog.
+MAX_BATCH_EVENTS = 400
 MAX_BACKLOG_BYTES = 2**28
 
 
@@ -64,6 +66,8 @@ class Capture:
     def __init__(self, now_ns: Callable[[], int] = time.monotonic_ns) -> None:
         self._now_ns = now_ns
         self._batches = [bytearray()]
+        self._events_in_last_batch = 0
+        self._backlog_bytes = 0
         self._connection_count = 0
         self._has_overflowed = False
         self._is_intercepting = False
@@ -111,15 +115,21 @@ class Capture:
     def add(self, kind: int, connection: int, is_reply: bool, payload: bytes) -> None:
         if self._has_overflowed:
             return
-        if len(self._batches[-1]) >= _BATCH_BYTES:
-            self._batches.append(bytearray())
-            if len(self._batches) * _BATCH_BYTES > MAX_BACKLOG_BYTES:
+        if len(self._batches[-1]) >= _BATCH_BYTES or self._events_in_last_batch >= MAX_BATCH_EVENTS:
+            self._begin_batch()
+            if self._backlog_bytes > MAX_BACKLOG_BYTES:
                 self.note_loss("the nodes sent more than Crosswind could read; lower --rate")
                 self._has_overflowed = True
                 return
         self._batches[-1] += _HEADER.pack(kind, connection, is_reply, self._now_ns(), len(payload)) + payload
+        self._events_in_last_batch += 1
+        self._backlog_bytes += _HEADER.size + len(payload)
         if self._waiter:
             self.end_wait()
+
+    def _begin_batch(self) -> None:
+        self._batches.append(bytearray())
+        self._events_in_last_batch = 0
 
     async def wait(self, timeout_s: float) -> None:
         """Wait until there is an event to take, until `end_wait`, or until the timeout."""
@@ -140,11 +150,13 @@ class Capture:
 
     def take(self) -> Batch:
         """Remove the oldest events, and return them."""
-        encoded = base64.b64encode(self._batches.pop(0)).decode()
+        oldest = self._batches.pop(0)
+        self._backlog_bytes -= len(oldest)
+        encoded = base64.b64encode(oldest).decode()
         if self._batches:
             _, _, _, next_ns, _ = _HEADER.unpack_from(self._batches[0])
             return {"events": encoded, "until_ns": next_ns, "has_more": True}
-        self._batches.append(bytearray())
+        self._begin_batch()
         for captured in self._open_connections.values():
             captured.taken_bytes = list(captured.seen_bytes)
         return {"events": encoded, "until_ns": self._now_ns(), "has_more": False}

@@ -6,7 +6,7 @@ import pytest
 
 from crosswind import Raft
 from crosswind._polling import until
-from crosswind.clusters.machine.capture import Capture
+from crosswind.clusters.machine import capture
 from crosswind.clusters.wire import recorder
 from crosswind.clusters.wire.declaration import Declaration
 from tests.clusters.wire.traffic import GRANTED, PORTS, VOTE, Wire, post
@@ -16,7 +16,7 @@ class Source:
     """A capture with one connection, served as the supervisor does."""
 
     def __init__(self):
-        self.capture = Capture()
+        self.capture = capture.Capture()
         self.connection = self.capture.open("a", "b", 1)
         self.orders = []
         self.is_waiting = False
@@ -78,3 +78,18 @@ def test_the_proxies_have_no_orders_once_an_interception_has_ended(with_held_req
         assert source.orders[-1] is None
 
     with_held_request(test)
+
+
+def test_a_backlog_of_short_messages_comes_in_short_batches():
+    source = Source()
+    sent = [str(number).encode() for number in range(5 * capture.MAX_BATCH_EVENTS)]
+    for data in sent:
+        source.connection.see(False, data)
+
+    batches = [source.capture.take()]
+    while batches[-1]["has_more"]:
+        batches.append(source.capture.take())
+
+    events = [list(capture.events(batch)) for batch in batches]
+    assert max(map(len, events)) == capture.MAX_BATCH_EVENTS
+    assert [payload for batch in events for kind, *_, payload in batch if kind == capture.SEEN] == sent
