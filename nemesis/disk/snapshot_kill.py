@@ -42,13 +42,14 @@ from crosswind.nemesis.replicas import (
 class _Progress:
     """The state of one run. Its first step watches a follower, to learn the moments."""
 
+    has_found_follower: bool = False
     moments: list[Moment] = field(default_factory=list)
     tries: Counter[Moment] = field(default_factory=Counter)
     hits: set[Moment] = field(default_factory=set)
 
     @property
     def has_tried_all(self) -> bool:
-        return all(self.tries[moment] for moment in self.moments)
+        return self.has_found_follower and all(self.tries[moment] for moment in self.moments)
 
 
 class SnapshotKill(ReplicaFault):
@@ -97,6 +98,7 @@ class SnapshotKill(ReplicaFault):
             return no_target("a follower among three replicas")
 
         progress = _progress(cluster)
+        progress.has_found_follower = True
         if not (step.options["point"] or progress.moments):
             calls_before = await follower.calls(follower.node)
             write_count = await replicas_of(cluster).write_many(MANY_WRITES, WRITES_WITHIN_S)
@@ -151,7 +153,8 @@ async def _is_held_under_load(cluster: CanCatchUp, node: str) -> bool:
         while not (is_held or writing.done()):
             is_held = bool(await cluster.at_points([node], POLL_S))
         writing.cancel()
-    return is_held
+    # The node may have come to its call after the disk's last answer.
+    return is_held or bool(await cluster.at_points([node], POLL_S))
 
 
 def _without_snapshots(sign: str) -> Evidence:
