@@ -34,6 +34,8 @@ GRACE_S = 3.0
 JUDGED_WITHIN_S = 120.0
 _POLL_S = 0.2
 _QUOTED_BYTES = 300
+# Several threads wait for runs. The decoder is built before them, because its first use of a type is not thread-safe.
+_OUTCOME_DECODER = msgspec.msgpack.Decoder(Outcome)
 
 
 class Job(Struct, frozen=True):
@@ -117,7 +119,7 @@ def carry_out(job: Job) -> JobResult:
         reply.seek(0)
         archive.seek(0)
         try:
-            outcome = msgspec.msgpack.decode(reply.read(), type=Outcome)
+            outcome = _OUTCOME_DECODER.decode(reply.read())
         except msgspec.DecodeError:
             # The process has ended without a reply.
             if is_stuck:
