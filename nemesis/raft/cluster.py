@@ -241,18 +241,28 @@ class RaftCluster:
             return append.term > last_term
 
         if by and not await self.watch_for("append", sender=candidates, where=is_new, moments=_TWO_ELECTIONS):
-            await self._let_candidates_catch_up(by)
+            await self._let_candidates_catch_up(candidates, by)
         step = f"{' or '.join(candidates)} wins an election"
         append = await self.expect(step, "append", sender=candidates, where=is_new)
         self.cut(*CANDIDACY, *BALLOTS)
         return Elected(append.sender, append.term, next(node for node in voters if node != append.sender))
 
-    async def _let_candidates_catch_up(self, voter: str) -> None:
+    async def _let_candidates_catch_up(self, candidates: tuple[str, ...], voter: str) -> None:
         """Pause a voter for a while if it has no pre-votes, because it then spends each term's vote on itself."""
-        if self.sent("vote", sender=voter) and not self.sent("pre-vote"):
-            await self.pause(voter)
-            await self.wait(_TWO_ELECTIONS)
-            await self.resume(voter)
+        if self.sent("pre-vote") or not self.sent("vote", sender=voter):
+            return
+
+        # A voter may ignore the requests of earlier terms, as etcd does. Only its own requests then tell its term.
+        if self.term_of(voter) > max(map(self.term_of, candidates)) + 1:
+            self.release("vote", sender=voter, to=candidates)
+            await self.watch_for(
+                "vote-reply", sender=candidates, where=self.from_now(), moments=_TWO_ELECTIONS
+            )
+            self.cut("vote", sender=voter)
+
+        await self.pause(voter)
+        await self.wait(_TWO_ELECTIONS)
+        await self.resume(voter)
 
     async def depose(self, leader: str) -> None:
         """Make a leader step down, by the lack of replies or by another node's candidacy. No node wins instead."""
@@ -319,6 +329,18 @@ class RaftCluster:
             return are_ready or bool(self.sent(*CANDIDACY, sender=nodes, where=is_new))
 
         await self._until(is_up, self._timeout_s)
+
+    async def start_paused(self, node: str) -> None:
+        """Start a node again after `crash`, and pause it as soon as it dials another node or is ready."""
+        last_dialed_ns = self._links.follow().last_dialed_ns
+
+        def dials() -> list[int | None]:
+            return [last_dialed_ns.get((node, peer)) for peer in self.nodes]
+
+        earlier_dials = dials()
+        await self._outages.start([node], 0.0)
+        await self._until(lambda: self.is_ready(node) or dials() != earlier_dials, self._timeout_s)
+        await self.pause(node)
 
     def is_ready(self, node: str) -> bool:
         """Return whether a node's last `start` has ended."""

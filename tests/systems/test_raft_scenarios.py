@@ -144,6 +144,15 @@ def test_a_leader_with_pre_vote_and_without_check_quorum_is_deposed(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("scenario", ["voter-restarts", "repaired-leads"])
+def test_a_scenario_counts_on_etcd(scenario, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    if not shutil.which("etcd"):
+        lacking("etcd", "etcd", "etcd is not installed")
+    assert first_verdict("etcd", scenario) is Validity.YES
+
+
+@pytest.mark.long
 @pytest.mark.usefixtures("go", "hosts")
 def test_on_hosts(tmp_path):
     bug = next(bug for bug in BUGS if bug.scenario == "late-append")

@@ -199,6 +199,11 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent |
         await raft.wait(2)
         await raft.start(voter)
         await raft.resume(rival)
+    elif raft.attempt % 2 == 1 and _READY_ALONE in raft.missed and _counts_ticks(raft):
+        # The voter waits in a pause until the rival stands. Otherwise it would often stand first, as etcd's does.
+        await raft.start_paused(voter)
+        await raft.start(rival)
+        await raft.resume(voter)
     else:
         # Some nodes connect only at their start, and rarely try again. Others are never ready alone.
         await raft.start(voter, rival)
@@ -213,6 +218,11 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent |
             return None
         request = await raft.expect(_SECOND_REQUEST, "vote", sender=rival, to=voter)
     return await _deliver_second_request(raft, request, term)
+
+
+def _counts_ticks(raft: RaftCluster) -> bool:
+    """Return whether a pause stops the nodes' timers. It does in etcd-io/raft and raft-rs, whose requests are no calls."""
+    return all(append.message.call is None for append in raft.sent("append"))
 
 
 async def _ask_with_earlier_pre_vote(raft: RaftCluster, first: Elected) -> None:
