@@ -62,6 +62,7 @@ class Declared(NamedTuple):
     deposes: bool
     at_points: bool
     is_scenario: bool = False
+    slows: bool = False
 
 
 @dataclass(frozen=True, slots=True)

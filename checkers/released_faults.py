@@ -50,5 +50,6 @@ def released(name: str) -> dict[str, Any]:
         "restarts": name in _ENDING or not harms,
         "outage": name in (*SILENCING, "cloud", "bit-rot", "workers"),
         "deposes": name in (*DEPOSING, *DOWN),
+        "slows": name == "latency",
         "at_points": name in _AT_POINTS,
     }

@@ -29,6 +29,7 @@ class Does:
     restarts:   the fault may stop nodes and start them again
     outage:     the affected nodes stop answering as soon as the fault is injected
     deposes:    if the fault hits the leader, it lasts long enough for another node to become leader
+    slows:      the fault only delays messages, so a leader that it hits may stay or be replaced
     begins_with_leader: the fault's `plan` method respects Setting.fail_over
     at_points:  the fault chooses its moment during `inject`, such as a disk call, and is over when that returns
     is_scenario: the fault takes the nodes through several steps during `inject`. A correct system may make one of them
@@ -46,6 +47,7 @@ class Does:
     restarts: bool = False
     outage: bool = False
     deposes: bool = False
+    slows: bool = False
     begins_with_leader: bool = False
     at_points: bool = False
     is_scenario: bool = False

@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
 from crosswind._stored_texts import NOT_READY
@@ -259,6 +260,10 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
         for fault in _minority_faults(history, faults)
         if fault.heal_ns is None or fault.heal_ns - fault.injected_ns >= failover_ns
     ]
+    # No system has to replace a leader whose links are only slow, so `failover_s` does not say when it serves again.
+    are_all_delays = all(fault.does.slows for fault in windows)
+    if are_all_delays and _has_tested_delays(history, faults, calls, failover_ns):
+        return
     if windows and not any(_served_during(history, fault, calls) for fault in windows):
         # The advice depends on the kind of system. If connecting was slow, that is the likelier cause instead.
         remedy = "if a failover takes longer, raise failover_s"
@@ -272,6 +277,26 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
             f"no operation succeeded during {count(len(windows), 'fault')} of {_describe_lengths(windows)} that left"
             f" most nodes alone{ending}"
         )
+
+
+def _has_tested_delays(
+    history: History, faults: list[FaultWindow], calls: CallTable, failover_ns: float
+) -> bool:
+    """Return whether clients were served over slow links, or slow links have caused a change of leader."""
+    return any(
+        _served_during(history, fault, calls) or _changed_leader(history, fault, failover_ns)
+        for fault in faults
+        if fault.does.slows
+    )
+
+
+def _changed_leader(history: History, fault: FaultWindow, failover_ns: float) -> bool:
+    """Return whether another node took over during a fault, or in an election that had begun at its end."""
+    until_ns = (fault.heal_ns or math.inf) + failover_ns
+    return any(
+        later.node != earlier.node and fault.injected_ns < later.time_ns <= until_ns
+        for earlier, later in pairwise(elected(history))
+    )
 
 
 def _minority_faults(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:

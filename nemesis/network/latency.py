@@ -59,7 +59,7 @@ class Latency(BaseNemesis):
         "adds 50–300 ms, with jitter, to the leader's links, one link, or all",
         "a longer round trip, and delayed bytes",
     )
-    does = Does({"links"}, hunt_weight=2.5)
+    does = Does({"links"}, slows=True, hunt_weight=2.5)
     needs = frozenset({"delay"})
     aimable = True
     min_nodes = 2

@@ -221,7 +221,7 @@ async def _ask_after_restart(raft: RaftCluster, voter: str, term: int) -> Sent |
 
 
 def _counts_ticks(raft: RaftCluster) -> bool:
-    """Return whether a pause stops the nodes' timers. It does in etcd-io/raft and raft-rs, whose requests are no calls."""
+    """Return whether a pause stops the nodes' timers, as in etcd-io/raft and raft-rs with their one-way messages."""
     return all(append.message.call is None for append in raft.sent("append"))
 
 

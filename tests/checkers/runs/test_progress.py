@@ -26,6 +26,7 @@ def run(
     healed: bool = True,
     hit: tuple[str, ...] = ("n1",),
     target: str = "isolate-leader",
+    fault: str = "partition",
     **more: Any,
 ) -> History:
     """A run whose leader n1 is isolated from second 10 to 20. leaders: {since which second: node}
@@ -36,7 +37,7 @@ def run(
         for at_s, action in ((10, "inject"), (20, "heal")):
             for kind in ("invoke", "info"):
                 failed = "no" if kind == "info" and action == "heal" and not healed else None
-                ops.append((at_s, NEMESIS, kind, "partition", said | {"action": action}, failed))
+                ops.append((at_s, NEMESIS, kind, fault, said | {"action": action}, failed))
     for at_s in served_s:
         ops += [(at_s, 1, kind, "write", 1, None) for kind in ("invoke", "ok")]
     ops.sort(key=lambda op: op[0])
@@ -127,3 +128,12 @@ def test_a_stuck_node_is_blamed_only_if_its_fault_was_healed(healed, valid):
     verdict = progress(run(leaders=TAKEN_OVER, served_s=(5, 15, 25), healed=healed, **facts))
     assert verdict.valid is valid
     assert "did not serve again" in verdict.summary
+
+
+@pytest.mark.parametrize(
+    ("leaders", "valid"),
+    [(TAKEN_OVER, Validity.YES), ({1: "n1"}, Validity.VACUOUS), ({1: "n1", 24: "n2"}, Validity.VACUOUS)],
+)
+def test_a_delay_without_service_counts_only_if_it_changed_the_leader(leaders, valid):
+    history = run(leaders=leaders, served_s=(5, 25), fault="latency", target="leader")
+    assert progress(history).valid is valid
