@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from datetime import datetime, timedelta
 from itertools import count
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -37,9 +38,19 @@ OFFLINE_AFTER_S = 1.5
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
+    yield from run_three(tmp_path_factory.mktemp("three"))
+
+
+@pytest.fixture
+def unshared(tmp_path: Path) -> Iterator[Nodes]:
+    """Give a cluster to a test that leaves it broken. Under pytest-xdist, any other test may follow that one."""
+    yield from run_three(tmp_path)
+
+
+def run_three(folder: Path) -> Iterator[Nodes]:
     # Twice the usual patience: here no leader may change because the machine is busy.
     env = {"WORKER_OFFLINE_AFTER_S": str(OFFLINE_AFTER_S), "RAFT_ELECTION_TIMEOUT_MS": "600-1200"}
-    with Nodes(tmp_path_factory.mktemp("three"), 3, env=env) as nodes:
+    with Nodes(folder, 3, env=env) as nodes:
         nodes.leader()  # two nodes are enough for one; the third may still be starting
         wait_for(lambda: all(accepts(address) for address in nodes.grpc.values()), "all three nodes")
         yield nodes
@@ -429,14 +440,14 @@ def test_event_logs_are_as_documented(three: Nodes) -> None:
             assert events[0]["pid"] > 0
 
 
-def test_a_command_that_cannot_commit_is_never_called_done_or_refused(three: Nodes) -> None:
-    leader = three.leader()
+def test_a_command_that_cannot_commit_is_never_called_done_or_refused(unshared: Nodes) -> None:
+    leader = unshared.leader()
     others = [name for name in NAMES if name != leader]
 
     async def body() -> None:
-        async with opened(three, pinned=leader) as client:
+        async with opened(unshared, pinned=leader) as client:
             for name in others:
-                three.kill(name)
+                unshared.kill(name)
             with pytest.raises(Unresolved, match="ABORTED"):
                 await client.submit(Append("l10", "a"))
 
