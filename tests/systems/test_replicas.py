@@ -103,7 +103,8 @@ def test_states_are_compared_after_any_fault(run):
 
 
 def test_the_correct_store_agrees_across_restarts(run):
-    verdicts = run([WITHOUT_RAFT], "idle-restart")
+    # A leader's restart adds an entry, so only a follower returns to its index. One round may hit three leaders.
+    verdicts = run([WITHOUT_RAFT], "idle-restart", time_limit_s=25)
     assert not_passed(verdicts) == []
     assert "across a restart" in verdicts["replicas"].summary
 
