@@ -261,7 +261,8 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
         if fault.heal_ns is None or fault.heal_ns - fault.injected_ns >= failover_ns
     ]
     # No system has to replace a leader whose links are only slow, so `failover_s` does not say when it serves again.
-    are_all_delays = all(fault.does.slows for fault in windows)
+    # Among other faults, a change of leader may have another cause.
+    are_all_delays = all(fault.does.slows for fault in faults)
     if are_all_delays and _has_tested_delays(history, faults, calls, failover_ns):
         return
     if windows and not any(_served_during(history, fault, calls) for fault in windows):
@@ -286,7 +287,6 @@ def _has_tested_delays(
     return any(
         _served_during(history, fault, calls) or _changed_leader(history, fault, failover_ns)
         for fault in faults
-        if fault.does.slows
     )
 
 

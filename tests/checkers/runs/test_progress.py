@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -137,3 +138,13 @@ def test_a_stuck_node_is_blamed_only_if_its_fault_was_healed(healed, valid):
 def test_a_delay_without_service_counts_only_if_it_changed_the_leader(leaders, valid):
     history = run(leaders=leaders, served_s=(5, 25), fault="latency", target="leader")
     assert progress(history).valid is valid
+
+
+def test_a_change_of_leader_that_another_fault_may_have_caused_excuses_no_delay():
+    history = run(leaders={1: "n1", 21: "n2"}, served_s=(5,), fault="latency", target="leader")
+    ops = list(history.ops)
+    kill = {"step": 1, "target": "all", "nodes": FACTS["nodes"], "took_effect": True}
+    for action in ("inject", "heal"):
+        for kind in ("invoke", "info"):
+            ops.append(Op(len(ops), 20 * S + len(ops), NEMESIS, kind, "kill", kill | {"action": action}))
+    assert progress(replace(history, ops=ops)).valid is Validity.VACUOUS
