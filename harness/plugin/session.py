@@ -301,8 +301,12 @@ def _warning_lines(rows: Sequence[dict[str, Any]], *, merges: bool) -> list[str]
 
 
 def _default_seed(config: pytest.Config) -> int:
-    """Draw the session's seed. With `--lf`, keep that of the failed default tests, since it is part of their names."""
-    if config.getoption("lf", False) and labels_of_failed(config):
+    """Draw the session's seed. With `--lf` or `-k`, keep that of the failed default tests.
+
+    The seed is part of their names. With a new one, the failed tests that `-k` leaves out would be forgotten.
+    """
+    selects_by_name = config.option.markexpr == MARK and bool(config.option.keyword)
+    if (config.getoption("lf", False) or selects_by_name) and labels_of_failed(config):
         for plan in failed_before(config):
             if isinstance(seed := plan.get("seed"), int):
                 return seed
