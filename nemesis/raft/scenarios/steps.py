@@ -34,8 +34,32 @@ async def replace_leader(raft: RaftCluster) -> Elected:
     """Let the followers elect one of them, and commit a write without the old leader."""
     elected = await raft.elect(*raft.initial_followers)
     raft.connect(elected.leader, elected.voter)
+    await _watch_for_first_commit(raft, elected)
     await raft.commit(elected.leader)
     return elected
+
+
+async def _watch_for_first_commit(raft: RaftCluster, elected: Elected) -> None:
+    """Wait a moment until the entry with which a new leader begins its term is acknowledged, if it has one.
+
+    Until then, a leader may drop a client's request. etcd 3.4.16 drops a read, and then answers no other for 7 s.
+    In that time, held messages are lost with their connections, and the old leader reaches a later term.
+    """
+    own_appends = raft.sent(
+        "append", where=lambda append: append.term == elected.term and has_own_entry(append)
+    )
+    if not own_appends:
+        return
+
+    index = own_appends[0].last_index or 0
+    ack = await raft.watch_for(
+        "append-reply",
+        sender=elected.voter,
+        where=lambda reply: reply.term == elected.term and reply.reaches(index),
+    )
+    if ack is not None:
+        with raft.if_possible():
+            await raft.deliver("the new leader's first entry is acknowledged", ack)
 
 
 async def read_without_leader(raft: RaftCluster, leader: str | None = None) -> None:

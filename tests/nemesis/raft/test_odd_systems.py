@@ -37,6 +37,21 @@ def test_a_leader_is_deposed_even_if_its_pause_blocks_its_peers(monkeypatch):
     assert not probe(plan("raft-deposed-read")).vacuous
 
 
+def test_a_successor_gets_no_write_before_its_first_entry_is_acknowledged(monkeypatch):
+    acks_before_writes = []
+    write = RaftCluster.write
+
+    def record_write(raft, node):
+        if node != raft.initial_leader:
+            acks = raft.sent("append-reply", to=node, where=raft.has_new_entry)
+            acks_before_writes.append([ack.parcel.state for ack in acks])
+        return write(raft, node)
+
+    monkeypatch.setattr(RaftCluster, "write", record_write)
+    assert not probe(plan("raft-deposed-append")).vacuous
+    assert "delivered" in acks_before_writes[0]
+
+
 @pytest.mark.slow
 def test_later_scenarios_say_that_a_node_did_not_start_again(monkeypatch, tmp_path):
     async def fail_to_start(outages, nodes):
