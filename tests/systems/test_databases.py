@@ -22,7 +22,8 @@ ALL_SQL = "register+append+set+counter+bank+txn+rw-register+phantom"
 QUICK = [
     ("postgres", "txn", "power-off", BUSY | ALONE, None),
     ("postgres:RepeatableRead", "txn", "none", {"rate": 1000, **ALONE}, "G2-item"),
-    ("postgres:NoSync", "set", "power-off", ALONE, "lost-element"),
+    # A power failure just after a flush of the log loses nothing, so the run must have several.
+    ("postgres:NoSync", "set", "power-off", ALONE | {"time_limit_s": 25}, "lost-element"),
     ("redis:Cluster", "append", "none", BUSY, None),
 ]
 LONG = [
