@@ -115,10 +115,12 @@ def test_a_read_that_no_client_invokes_does_not_count(name, monkeypatch, misses)
 def test_a_reply_that_comes_when_its_receiver_has_given_up_does_not_count(name, step, monkeypatch, misses):
     deliver = RaftCluster.deliver
 
-    async def deliver_late(raft, *arguments):
-        raft.cut("pre-vote", "append")
-        await raft.wait(8)
-        await deliver(raft, *arguments)
+    async def deliver_late(raft, description, sent):
+        is_held = sent.parcel.state == "waiting"
+        if is_held:
+            raft.cut("pre-vote", "append")
+            await raft.wait(8)
+        await deliver(raft, description, sent)
 
     monkeypatch.setattr(RaftCluster, "deliver", deliver_late)
     assert probe(plan(f"raft-{name}")).vacuous
