@@ -192,7 +192,7 @@ def test_a_bug_fails_by_its_rule_and_a_case_that_is_ruled_out_is_skipped(pyteste
     assert "its own term" in skipped.get("message")
 
     # A session that leaves the failed test out must not forget it.
-    pytester.runpytest_subprocess(*flags, "-k", "no-fault").assert_outcomes(passed=1)
+    pytester.runpytest_subprocess(*flags, "-k", "idle-restart").assert_outcomes(skipped=1)
     assert "1/" in pytester.runpytest_subprocess(*flags, "--lf", "--collect-only", "-q").outlines[-1]
     pytester.runpytest_subprocess("--lf").assert_outcomes(failed=1)
     assert names(read_outcomes(pytester.path / "reports/runs")) == ["shorter-log"]
