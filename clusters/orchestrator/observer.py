@@ -15,6 +15,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from crosswind.clusters import elections
 from crosswind.clusters.orchestrator import sites
 from crosswind.system.orchestrator.pb import orchestrator_pb2, orchestrator_pb2_grpc
+from crosswind.system.orchestrator.rpc import require_response
 from crosswind.system.orchestrator.tls import Tls, connect
 
 if TYPE_CHECKING:
@@ -55,9 +56,8 @@ class Observer:
         """Return whether the node's gRPC health service answers SERVING in time."""
         health: Any = health_pb2_grpc.HealthStub(self._channels[node])
         try:
-            answer = await health.Check(
-                health_pb2.HealthCheckRequest(), timeout=timeout_s, wait_for_ready=True
-            )
+            call = health.Check(health_pb2.HealthCheckRequest(), timeout=timeout_s, wait_for_ready=True)
+            answer = await require_response(call)
         except grpc.aio.AioRpcError:
             return False
         return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
@@ -71,7 +71,7 @@ class Observer:
         stub: Any = orchestrator_pb2_grpc.OrchestratorServiceStub(channel)  # type: ignore[no-untyped-call]
         request = orchestrator_pb2.StatusRequest(cluster_id=self._cluster_id)
         try:
-            answer = await stub.Status(request, timeout=STATUS_TIMEOUT_S)
+            answer = await require_response(stub.Status(request, timeout=STATUS_TIMEOUT_S))
         except grpc.aio.AioRpcError:
             return None
         return {

@@ -9,7 +9,12 @@ from typing import Any
 import grpc
 
 from crosswind.system.error_texts import NO_CONNECTION
-from crosswind.system.orchestrator.rpc import MAX_MESSAGE_BYTES, MAX_VALUE_BYTES, leader_hint
+from crosswind.system.orchestrator.rpc import (
+    MAX_MESSAGE_BYTES,
+    MAX_VALUE_BYTES,
+    leader_hint,
+    require_response,
+)
 
 _READY = grpc.ChannelConnectivity.READY
 _FAILED = grpc.ChannelConnectivity.TRANSIENT_FAILURE
@@ -86,7 +91,8 @@ class Conversation:
         deadline_s = loop.time() + timeout_s
         await self._connect(timeout_s)
         try:
-            return await getattr(self._stub, method)(message, timeout=max(deadline_s - loop.time(), 0.001))
+            call = getattr(self._stub, method)(message, timeout=max(deadline_s - loop.time(), 0.001))
+            return await require_response(call)
         except grpc.aio.AioRpcError as error:
             raise self._classify(error) from None
 

@@ -1,8 +1,10 @@
-"""gRPC options that all clients and servers share, and the redirect to the leader."""
+"""gRPC options that all clients and servers share, the result of a call, and the redirect to the leader."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Awaitable
+from typing import TypeVar
 
 # gRPC's own lines on stderr only repeat what our messages say.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
@@ -11,6 +13,8 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from crosswind.system.orchestrator.pb import orchestrator_pb2
+
+T = TypeVar("T")
 
 MAX_MESSAGE_BYTES = 8 * 1024 * 1024
 MAX_VALUE_BYTES = 1024 * 1024
@@ -51,6 +55,20 @@ SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
 
 # The trailing metadata of FAILED_PRECONDITION that contains a serialized orchestrator.v1.NotLeader.
 NOT_LEADER_KEY = "not-leader-bin"
+
+
+async def require_response(call: Awaitable[T | None]) -> T:
+    """Return the response of a unary call. Raises AioRpcError if the call fails, or ends without a response.
+
+    If a response arrives just at the deadline, grpcio 1.68 can drop it and still report OK. The call then returns None,
+    as it does for a response that cannot be parsed. The request may have had its effect.
+    """
+    response = await call
+    if response is None:
+        no_metadata = grpc.aio.Metadata()
+        details = "the call ended without a response"
+        raise grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, no_metadata, no_metadata, details)
+    return response
 
 
 def leader_hint(error: grpc.aio.AioRpcError) -> tuple[str, str]:

@@ -29,6 +29,7 @@ from crosswind.system.orchestrator.raft.messages import (
     RequestVote,
     RequestVoteReply,
 )
+from crosswind.system.orchestrator.rpc import require_response
 from crosswind.system.orchestrator.tls import Tls, connect
 
 log = logging.getLogger(__name__)
@@ -211,7 +212,8 @@ class _Link:
     async def ask_vote(self, message: RequestVote) -> None:
         wire = codec.vote_to_wire(message, self._transport.cluster_id)
         try:
-            answer = await self._stub.RequestVote(wire, timeout=VOTE_DEADLINE_S, wait_for_ready=True)
+            call = self._stub.RequestVote(wire, timeout=VOTE_DEADLINE_S, wait_for_ready=True)
+            answer = await require_response(call)
         except grpc.aio.AioRpcError as error:
             self._log_error(error)
             return

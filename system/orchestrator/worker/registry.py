@@ -41,7 +41,7 @@ class Registry:
             raise RuntimeError("no leader is known; call find_leader first")
         address = self.leader
         try:
-            return await call(self._stub(address))
+            return await rpc.require_response(call(self._stub(address)))
         except grpc.aio.AioRpcError as error:
             self.leader = None
             self._order.sort(key=lambda other: other == address)  # the node that failed is asked last
@@ -56,7 +56,7 @@ class Registry:
         # A redirect changes the order, so the next address is looked up anew each time.
         while address := next((other for other in self._order if other not in errors), None):
             try:
-                answer = await call(self._stub(address))
+                answer = await rpc.require_response(call(self._stub(address)))
             except grpc.aio.AioRpcError as error:
                 errors[address] = f"{error.code().name} {error.details() or ''}".strip()
                 self._prefer(self._redirect(error))
