@@ -134,17 +134,22 @@ def rows_of(measured: Measured, anomaly: Anomaly) -> list[Row]:
 
 
 def _by_relevance(rows: list[Row], message: str) -> list[Row]:
-    """Sort rows so that operations come before events, and those that the message describes come first in each."""
-    mentioned_numbers = set(re.findall(r"(?:#|append |read |write |cas |at )(\d+)", message.lower()))
+    """Sort rows so that operations come before events, and those that the message describes come first in each.
+
+    Operations keep the message's order. A terminal may have room for only two, and a message begins with the one that
+    went wrong, such as a stale read.
+    """
+    mentioned_numbers = re.findall(r"(?:#|append |read |write |cas |at )(\d+)", message.lower())
+    mention_ranks = {number: rank for rank, number in enumerate(dict.fromkeys(mentioned_numbers))}
     message_terms = _terms(message)
 
-    def sort_key(row: Row) -> tuple[bool, bool, bool, int, int]:
+    def sort_key(row: Row) -> tuple[bool, int, bool, int, int]:
         is_event = row.kind in ("event", "before")
-        is_index_mentioned = row.name.lstrip("#") in mentioned_numbers
+        mention_rank = mention_ranks.get(row.name.lstrip("#"), len(mention_ranks))
         first_word, _, _ = row.what.partition(" ")
         is_action_mentioned = first_word.lower() in message_terms
         shared_terms = len(message_terms & _terms(row.what)) if is_event else 0
-        return is_event, not is_index_mentioned, not is_action_mentioned, -shared_terms, row.start_ns
+        return is_event, mention_rank, not is_action_mentioned, -shared_terms, row.start_ns
 
     return sorted(rows, key=sort_key)
 

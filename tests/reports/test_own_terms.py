@@ -7,6 +7,7 @@ import pytest
 from crosswind.checkers.classics.set_full import set_full
 from crosswind.checkers.history import Call, History, Op
 from crosswind.checkers.linear.operations import Limits
+from crosswind.checkers.linearizability import linearizability
 from crosswind.checkers.transactions import transactions
 from crosswind.checkers.transactions.micro_ops import to_columns
 from crosswind.checkers.transactions.strongest import strongest
@@ -108,6 +109,16 @@ def test_a_loss_names_the_faults_between_the_last_read_with_it_and_the_first_wit
     assert found.context == f"{said}; since it was written at 1.000 s also: stop one on a at 2.000 s"
     assert said in " ".join(story(found))
     assert [row.at for row in found.first_rows(2)] == ["5.000 s", "12.000 s"]
+
+
+def test_two_rows_show_a_stale_read_and_the_write_that_it_missed():
+    run = history(
+        call(1, "write", ["k", 1], ["k", 1]),
+        call(2, "write", ["k", 2], ["k", 2]),
+        call(3, "read", ["k", None], ["k", 1]),
+    )
+    (found,) = find(measure(run), [linearizability(run)])
+    assert [row.at for row in found.first_rows(2)] == ["2.000 s", "3.000 s"]
 
 
 def test_a_lost_append_was_last_seen_by_a_read_of_its_key():
