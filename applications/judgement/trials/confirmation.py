@@ -5,6 +5,7 @@ A failure is told from chance by repeating the trial and its control in turn. Al
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
@@ -143,8 +144,7 @@ def _confirm_hits(
     task: Task, first: Result, repetitions: Sequence[Result], hits: Sequence[Result], control_count: int
 ) -> Decision:
     """Conclude for a failure that has come back often enough. One that is rare first needs many controls."""
-    # Chance may have added a difference to some of them.
-    best = min(reversed(hits), key=lambda hit: len(hit.run.finding.parts if hit.run.finding else ()))
+    best = _typical_hit(first, hits)
     # One repetition of a race may take several runs.
     run_count = len(repetitions) if task.point else sum(result.count for result in repetitions)
     if len(hits) == len(repetitions) and run_count <= 1.5 * len(repetitions):
@@ -155,6 +155,22 @@ def _confirm_hits(
         return NeedsControl()
     note = f"came back in {len(hits)} of {run_count} runs, and in none of {due_controls} controls"
     return Conclusion(first, best, note)
+
+
+def _typical_hit(first: Result, hits: Sequence[Result]) -> Result:
+    """Return the repetition to report: the latest with the fewest differences and the most frequent rule.
+
+    Chance may add a difference to a run. And the fault may hit the call of a timer that an earlier run has started,
+    so that the request succeeds and seems to break another rule.
+    """
+    rule_counts = Counter(result.run.finding.rule for result in (first, *hits) if result.run.finding)
+
+    def sort_key(hit: Result) -> tuple[int, int]:
+        finding = hit.run.finding
+        assert finding
+        return len(finding.parts), -rule_counts[finding.rule]
+
+    return min(reversed(hits), key=sort_key)
 
 
 def _results(task: Task, history: History, *, are_repetitions: bool) -> list[Result]:

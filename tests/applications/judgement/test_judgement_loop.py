@@ -87,6 +87,15 @@ def test_a_failure_is_repeated_in_turn_with_its_control():
     assert poll.counts()[do.Send] == 3 + 2 * 5
 
 
+@pytest.mark.parametrize("odd_run", range(5))
+def test_a_failure_keeps_the_rule_that_most_of_its_runs_break(odd_run):
+    poll = Poll(votes(1))
+    runs = [poll.session.run(settle(poll.session.model, RACE, first_result)).first.run for _ in range(5)]
+    runs[odd_run].finding.rule = Rule.ACKNOWLEDGED
+    conclusion = confirm(RACE, runs, confirmed=())
+    assert conclusion.repetition.run.finding.rule is Rule.SERIAL
+
+
 def test_a_rare_failure_needs_forty_controls():
     conclusion = Poll(votes(1), *[votes(2)] * 4).settle()
     assert conclusion.repetition.run.finding
