@@ -39,8 +39,9 @@ LONG = [
     # A write is lost only if no node has flushed since, so writes must be frequent.
     ("galera", "set", "power-off", CALM | {"rate": 100}, None),
     ("galera:NoFlush", "set", "power-off", CALM | {"rate": 100}, "lost-element"),
-    ("galera", "append", "none", BUSY, "stale-read"),
-    ("galera:SyncWait", "append", "none", BUSY, None),
+    # A read is stale only just after a commit on another node, and 600 reads can all miss that moment.
+    ("galera", "append", "none", BUSY | {"time_limit_s": 20}, "stale-read"),
+    ("galera:SyncWait", "append", "none", BUSY | {"time_limit_s": 20}, None),
     ("mongodb", "set", "partition", CALM, None),
     ("mongodb:W1", "set", "partition", CALM, "lost-element"),
     ("mongodb:Linearizable", "append", "partition", CALM, None),
