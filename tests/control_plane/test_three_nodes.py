@@ -53,7 +53,13 @@ def run_three(folder: Path) -> Iterator[Nodes]:
     with Nodes(folder, 3, env=env) as nodes:
         nodes.leader()  # two nodes are enough for one; the third may still be starting
         wait_for(lambda: all(accepts(address) for address in nodes.grpc.values()), "all three nodes")
+        wait_for(lambda: all(knows_leader(nodes, name) for name in nodes.grpc), "a leader that all know")
         yield nodes
+
+
+def knows_leader(nodes: Nodes, name: str) -> bool:
+    status = asyncio.run(nodes.status(name))
+    return bool(status and status.leader_id)
 
 
 def accepts(address: str) -> bool:
