@@ -62,7 +62,7 @@ class Attempt:
     leftovers: if the trial is to be watched for late work, the kinds of changes that runs without faults lack
     unusual_reply: how such a trial's action answered, if runs without faults answer otherwise
     was_watched: whether the trial was judged only after a watch for late work
-    may_be_disturbed: whether late work of another trial may have landed in this one
+    may_be_disturbed: whether late work of another trial, or of a repeated fault, may have landed in this one
     """
 
     trial: Trial

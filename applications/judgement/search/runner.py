@@ -25,6 +25,7 @@ from crosswind.applications.stores import Difference
 _NO_TIMEOUT = (
     "another request has kept waiting on this link, so this one is assumed to have no timeout either"
 )
+_JUDGED_ONCE = "the data was judged only after one fault, since timers may disturb the fault's repetitions"
 
 
 class CaseRunner:
@@ -73,6 +74,21 @@ class CaseRunner:
         """Make the first attempt at a trial. If it fails, it has had one control. Raises NotJudged."""
         return self._first_attempt(self._task(plan))
 
+    def run_despite_timers(self, plan: Plan) -> Attempt:
+        """Judge the data after one fault, and then repeat the fault only to see whether the application breaks.
+
+        A restart between the faults would end their timers, but would also undo damage that adds up.
+        """
+        task = self._task(plan)
+        single = self._first_attempt(replace(task, repeats_fault=False))
+        if single.trial.outcome is not Outcome.OK:
+            return single
+        repeated = self._first_attempt(replace(task, tolerates_late_work=True))
+        if repeated.trial.finding:
+            return repeated
+        single.trial.excused.append(_JUDGED_ONCE)
+        return single
+
     def examine(self, plan: Plan, tables: frozenset[str], seconds: float) -> Attempt:
         """Repeat a failed trial, and give the application some time to repair these tables."""
         with timed("trials"):
@@ -112,12 +128,14 @@ class CaseRunner:
             self._in_full.add(point)
         earlier = plan.repeats.finding if plan.repeats else None
         has_broken = earlier is not None and earlier.rule is Rule.ALIVE
+        has_wrong_data = earlier is not None and any(part.rule is not Rule.ALIVE for part in earlier.parts)
         fault = point.faults[-1]
         is_patient = fault.fault in SILENCES and fault.link in self._model.patient_links
         return Task(
             self.case,
             point,
             repeats_fault=has_broken or bool(self._model.settings.options.trial),
+            tolerates_late_work=has_broken and not has_wrong_data,
             may_assume=is_patient and point not in self._in_full,
             is_watched=point in self.watched_alone,
             is_first_fault=plan.is_first_fault,

@@ -13,7 +13,7 @@ from crosswind.applications.explore.faults.points import Selection
 from crosswind.applications.explore.faults.priority import Costs
 from crosswind.applications.explore.faults.source import FaultSource
 from crosswind.applications.explore.races.source import RaceSource
-from crosswind.applications.explore.running.attempt import Attempt, Plan
+from crosswind.applications.explore.running.attempt import Attempt, Plan, watched
 from crosswind.applications.explore.running.runner import FailsWithoutFault
 from crosswind.applications.explore.running.survey import note_unseen
 from crosswind.applications.explore.search.progress import Progress
@@ -260,7 +260,7 @@ class CaseSource:
         return attempt
 
     def _attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
-        """Make the first attempt, and again on fresh programs if late work of another trial may have failed it."""
+        """Make the first attempt, and again on fresh programs if late work of an earlier run may have failed it."""
         assert self._source
         # A job does not know which tables the application repairs, so it may have judged too early.
         if made and made.trial.finding and self._model.repaired_tables(self.case.title):
@@ -275,7 +275,11 @@ class CaseSource:
             return first
 
         self._application.run(without_timers(self.runner.expected))
-        again = self._source.attempt(plan, None)
+        # A single trial repeats its fault, so its own timers would disturb it again after the restart.
+        if self._settings.options.trial:
+            again = watched(partial(self.runner.run_despite_timers, plan))
+        else:
+            again = self._source.attempt(plan, None)
         if not again.trial.finding:
             self._dismissed.append((plan, first))
         self._note_seen(again)

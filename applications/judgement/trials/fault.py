@@ -70,6 +70,7 @@ class FaultRun:
             result.outcome = Outcome.WAITED
             return
         yield self._habits.reset(self._expected.case, restarts=self._task.may_restart)
+        may_get_late_work = bool(self._habits.memory.pending)
         seen = yield self._faulted()
         report = seen.fault
         assert report
@@ -86,7 +87,11 @@ class FaultRun:
         else:
             yield from self._after_waiting(seen.reply, report)
         finding = result.verdict.finding
-        if not (result.symptom or self._task.is_replay or (finding and finding.rule is Rule.ALIVE)):
+        if finding and finding.rule is Rule.ALIVE:
+            return
+        if may_get_late_work and self._task.tolerates_late_work:
+            result.verdict = Verdict()
+        if not (result.symptom or self._task.is_replay):
             yield from self._check_life()
 
     def _faulted(self) -> Faulted:

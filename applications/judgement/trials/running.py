@@ -78,7 +78,7 @@ def run_trial(model: Model, expected: Expected, task: Task) -> Steps[TrialRun]:
     habits = expected.habits
     began_s = habits.now_s
     name = f"{expected.title}: {task.point}"
-    may_be_disturbed = any(request.trial != name for request in habits.memory.pending)
+    may_be_disturbed = any(task.repeats_fault or request.trial != name for request in habits.memory.pending)
     was_hit = habits.memory.was_hit
     seen = Seen()
     yield TrialBegins()

@@ -20,6 +20,7 @@ class Task:
     """A trial to make: a case with a fault, or else in an order.
 
     repeats_fault: whether the fault is repeated until the application breaks, to show damage that adds up
+    tolerates_late_work: whether a run is judged only by the rule `alive` if timers of earlier runs may fire in it
     may_assume:  whether the trial may rely on how the caller has handled another silence on its link
     is_watched:  whether the trial waits for late work before it is judged
     is_replay:   whether it belongs to a shared watch, so that its own timers and those of earlier trials must stay
@@ -41,6 +42,7 @@ class Task:
     examining_s: float = 0.0
     is_fresh: bool = False
     is_first_fault: bool = False
+    tolerates_late_work: bool = False
 
 
 @dataclass(slots=True)

@@ -17,6 +17,9 @@ db = redis.from_url(f"redis://{os.environ['DB']}", protocol=2, driver_info=None)
 order_numbers = itertools.count()
 pending_timers = []
 seen_events = set()
+backlog = []
+failure_numbers = itertools.count(1)
+slots = threading.Semaphore(4)
 
 
 def charge(**headers):
@@ -59,6 +62,56 @@ def resends_until_next_request():
         return 202
     with contextlib.suppress(redis.RedisError):
         db.get("news")
+    return 200
+
+
+def flush_backlog():
+    with contextlib.suppress(IndexError):
+        while True:
+            backlog.pop()()
+
+
+def do_or_queue(work):
+    """Retry failed work after a delay, or at the next failure, so that it surely lands in a repeated trial."""
+    try:
+        work()
+    except (OSError, redis.RedisError):
+        flush_backlog()
+        backlog.append(work)
+        threading.Timer(DELAY_S, flush_backlog).start()
+        return 202
+    return 200
+
+
+def queues_charge():
+    return do_or_queue(charge)
+
+
+def queues_charge_with_key():
+    key = {"Idempotency-Key": uuid.uuid4().hex}
+    return do_or_queue(lambda: charge(**key))
+
+
+def queues_charge_with_key_and_leaks():
+    if not slots.acquire(blocking=False):
+        return 503
+    status = queues_charge_with_key()
+    if status == 200:
+        slots.release()
+    return status
+
+
+def queues_order():
+    order = f"order:{uuid.uuid4().hex}"
+    return do_or_queue(lambda: db.set(order, "open"))
+
+
+def resends_from_third_failure():
+    try:
+        charge()
+    except OSError:
+        if next(failure_numbers) >= 3:
+            charge()
     return 200
 
 

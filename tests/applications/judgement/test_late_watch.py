@@ -21,6 +21,7 @@ from tests.applications.judgement.test_judgement import ENV, names_of, posting
 needs_redis = pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")
 pytestmark = [pytest.mark.systems, needs_redis, pytest.mark.usefixtures("sampled_last_round")]
 DOUBLE_CHARGE = "acknowledged:{}:bank:calls:doubled"
+LOST_CHARGE = "lose-reply api -> bank: POST /charges -> 200"
 
 
 @pytest.fixture(autouse=True)
@@ -163,6 +164,33 @@ def test_late_work_is_not_blamed_on_later_trials_or_lost_in_their_crashes():
     assert all(it.startswith("resends: lose-reply") for it in result.findings[-1].trials)
     assert not result.unconfirmed
     assert not any("without faults" in it for it in result.gaps)
+
+
+@pytest.mark.long
+def test_a_single_trial_stays_unconfirmed_if_its_late_work_changes_nothing_in_the_watch():
+    result = explored("queues_order", delay_s=4, watch_s=6, only="", trial="lose-reply api -> db: SET -> ok")
+    assert not result.findings
+    assert result.validity is Validity.UNKNOWN
+
+
+@pytest.mark.long
+def test_a_single_trial_is_not_blamed_for_the_late_work_of_its_own_repetitions():
+    result = explored("queues_charge_with_key", delay_s=4, watch_s=6, trial=LOST_CHARGE)
+    assert result.exit_code == 0
+    assert any(note.startswith("the data was judged only after one fault") for note in result.notes)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "finding"),
+    [
+        ("queues_charge", DOUBLE_CHARGE.format("queues_charge")),
+        ("queues_charge_with_key_and_leaks", "alive:api->bank"),
+        ("resends_from_third_failure", DOUBLE_CHARGE.format("resends_from_third_failure")),
+    ],
+)
+def test_a_single_trial_shows_late_work_and_damage_that_adds_up(name, finding):
+    assert names_of(explored(name, delay_s=4, watch_s=6, trial=LOST_CHARGE)) == [finding]
 
 
 @pytest.mark.long
