@@ -145,16 +145,25 @@ def _confirm_hits(
 ) -> Decision:
     """Conclude for a failure that has come back often enough. One that is rare first needs many controls."""
     best = _typical_hit(first, hits)
+    other_rules = _other_rules(best, [first, *hits])
+    notes = [f"another run of this trial broke the rule `{rule}`" for rule in other_rules]
     # One repetition of a race may take several runs.
     run_count = len(repetitions) if task.point else sum(result.count for result in repetitions)
     if len(hits) == len(repetitions) and run_count <= 1.5 * len(repetitions):
-        return Conclusion(first, best)
+        return Conclusion(first, best, "; ".join(notes))
     due_controls = min(max(_MIN_CONTROLS, _DUE_HITS * run_count // len(hits)), _MAX_CONTROLS)
     # Each repetition has had a control of its own.
     if control_count < due_controls - len(repetitions):
         return NeedsControl()
-    note = f"came back in {len(hits)} of {run_count} runs, and in none of {due_controls} controls"
-    return Conclusion(first, best, note)
+    notes.append(f"came back in {len(hits)} of {run_count} runs, and in none of {due_controls} controls")
+    return Conclusion(first, best, "; ".join(notes))
+
+
+def _other_rules(reported: Result, hits: Sequence[Result]) -> list[Rule]:
+    """Return the rules that only runs other than the reported one have broken."""
+    assert reported.run.finding
+    rules = {hit.run.finding.rule for hit in hits if hit.run.finding}
+    return sorted(rules - {reported.run.finding.rule})
 
 
 def _typical_hit(first: Result, hits: Sequence[Result]) -> Result:

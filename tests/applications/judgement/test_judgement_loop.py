@@ -94,6 +94,7 @@ def test_a_failure_keeps_the_rule_that_most_of_its_runs_break(odd_run):
     runs[odd_run].finding.rule = Rule.ACKNOWLEDGED
     conclusion = confirm(RACE, runs, confirmed=())
     assert conclusion.repetition.run.finding.rule is Rule.SERIAL
+    assert conclusion.note == "another run of this trial broke the rule `acknowledged`"
 
 
 def test_a_rare_failure_needs_forty_controls():
