@@ -44,6 +44,8 @@ class Item(pytest.Item):
     def runtest(self) -> None:
         """Run the test, store its row for the summary table, and fail it unless its verdict is yes."""
         __tracebackhide__ = True
+        latest = self.config.rootpath / RUNS / LATEST
+        earlier_run = latest.resolve()
         try:
             row, failure_report = self.execute(self.config.rootpath)
         except InternalError as error:
@@ -53,6 +55,8 @@ class Item(pytest.Item):
             message = "\n".join([str(error), *getattr(error, "__notes__", ())])
             raise pytest.fail.Exception(hide(message), pytrace=False) from None
         except KeyboardInterrupt:
+            if latest.resolve() == earlier_run:
+                pytest.exit("interrupted before this run had a report", pytest.ExitCode.INTERRUPTED)
             report = RUNS / LATEST / "report.html"
             pytest.exit(f"interrupted; the report so far: {report}", pytest.ExitCode.INTERRUPTED)
         except Exception as error:

@@ -263,3 +263,22 @@ def test_the_summary_names_an_error_in_the_users_code(
     _forget_options(monkeypatch)
     monkeypatch.setattr(items, "run_plan", fail)
     pytester.runpytest_inprocess(*QUICK).stdout.fnmatch_lines(["FAILED crosswind::* - KeyError('valeu')"])
+
+
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_an_interrupted_run_names_no_report_of_an_earlier_run(pytester, monkeypatch, is_saved):
+    _forget_options(monkeypatch)
+    latest = pytester.path / "reports/runs/latest"
+    latest.parent.mkdir(parents=True)
+    latest.symlink_to("earlier")
+
+    def interrupted(*_):
+        if is_saved:
+            latest.unlink()
+            latest.symlink_to("interrupted")
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(items, "run_plan", interrupted)
+    done = pytester.runpytest_inprocess(*QUICK, no_reraise_ctrlc=True)
+    assert done.ret == pytest.ExitCode.INTERRUPTED
+    assert ("latest/report.html" in done.stdout.str()) == is_saved
