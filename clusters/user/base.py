@@ -130,6 +130,7 @@ class Described(ABC):
         self._terms: dict[str, int] = {}
         self._last_term = 0
         self._leader: str | None = None  # the newest leader among the nodes that answered last
+        self._slow_nodes: set[str] = set()  # the nodes whose last answer timed out
         # Why a node last failed to tell whether it leads, as the end of a message.
         self._last_leads_error = ""
 
@@ -529,7 +530,12 @@ class Described(ABC):
             raise
         except Exception as error:
             self._last_leads_error = f"; {name}: {describe(error)}"
+            if isinstance(error, TimeoutError):
+                self._slow_nodes.add(name)
+            else:
+                self._slow_nodes.discard(name)
             return None
+        self._slow_nodes.discard(name)
         return bool(answer) if leads else self._leads_by_messages(name)
 
     def _leads_by_messages(self, name: str) -> bool:
@@ -553,7 +559,8 @@ class Described(ABC):
             return self._random.choice(self.nodes)
         leaders = [name for name, status in (await self.statuses()).items() if status["role"] == "leader"]
         if not self._sharded:
-            return self._leader
+            # A busy leader may answer `leads` too late, while its messages show that it still leads.
+            return self._leader or next(filter(self._leads_by_messages, self._slow_nodes), None)
         current_and_first_leaders = {*leaders, *self._first_leaders}
         if not current_and_first_leaders.isdisjoint(nodes):
             leaders = [name for name in leaders if name in nodes]

@@ -42,6 +42,13 @@ _LAGS = """        calls = vars(self).setdefault("calls", [])
         if node.name == "node-2" and calls.count((node.name, reply["applied"])) <= 2:
             reply["data"] = {}
 """
+_ASKS_IF_LEADS = '        return self._ask(node, "leads")\n'
+# After the start, `leads` is too slow for Crosswind, as that of a busy leader can be.
+SLOW_LEADS = [
+    Edit("store.py", "import json", "import json\nimport time"),
+    Edit("store.py", _ASKS, _ASKS + "        self.delay_s = 1.5\n"),
+    Edit("store.py", _ASKS_IF_LEADS, '        time.sleep(vars(self).get("delay_s", 0))\n' + _ASKS_IF_LEADS),
+]
 INDEX_AHEAD = Edit("store.py", _ASKS, _ASKS + _LAGS)
 FROZEN_STATE = [
     Edit("store.py", _ASKS, _ASKS + _FREEZES),
@@ -111,6 +118,10 @@ def test_the_correct_store_agrees_across_restarts(run):
 
 def test_a_snapshot_that_is_merged_into_the_old_data_is_named(run):
     assert "was sent a snapshot" in run([MERGING_RESTORE], "catch-up-kill")["replicas"].summary
+
+
+def test_a_fault_finds_the_leader_by_its_messages_if_leads_is_slow(run):
+    assert run([MERGING_RESTORE, *SLOW_LEADS], "catch-up-kill")["replicas"].valid is Validity.NO
 
 
 @pytest.mark.long
