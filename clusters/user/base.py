@@ -351,7 +351,9 @@ class Described(ABC):
         async def has_a_leader() -> bool:
             """Return whether a node leads. If none does for a while, call `prepare`, which may form the cluster."""
             nonlocal is_prepared, prepare_error
-            leader = await self.leader()
+            # Only an answer counts here, so that a `leads` which never answers is reported before any fault.
+            await self.statuses()
+            leader = self._leader
             if not leader:
                 self.expect_no_exit("a node led")
             await self._check_raft(expects_messages=time.monotonic() >= expects_messages_at_s)
