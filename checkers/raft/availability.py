@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from crosswind._raft_messages import AppendEntries
 from crosswind.checkers.history import History
-from crosswind.checkers.host import Met, judge
+from crosswind.checkers.host import TOO_SLOW, Met, judge
 from crosswind.checkers.raft import events
 from crosswind.checkers.raft.liveness.causes import why_no_write
 from crosswind.checkers.raft.liveness.causes.cause import Cause
@@ -95,6 +95,16 @@ class Stalls(Findings):
             elif self._promises:  # Runs of earlier releases have judged only outages.
                 for wait in writes.waits(period):
                     self._judge_other(period, wait)
+        if not (self.anomalies or self.unknown):
+            self._explain_unproven_stall()
+
+    def _explain_unproven_stall(self) -> None:
+        """Blame the host if a test has waited in vain, but its clients stood still for too long to prove a stall."""
+        facts = self._history.facts
+        if facts.get("stalled") and _have_clients_lagged(self._history, self._limit_ns):
+            self.unknown.append(
+                f"{TOO_SLOW}: {facts['stalled']}, but the clients stood still for {seconds(facts['loop_lag_ns'])}"
+            )
 
     def _judge_outage(self, period: Period, writes: Writes) -> None:
         earlier_count = len(self.anomalies)
@@ -150,8 +160,7 @@ class Stalls(Findings):
             )
             return
 
-        # The clients run in the harness. While that stands still, their writes time out at any system.
-        if history.facts.get("loop_lag_ns", 0) > _MAX_CLIENT_LAG_SHARE * bound_ns:
+        if _have_clients_lagged(history, bound_ns):
             timeliness = Met.HOST_TOO_SLOW
         is_final = period.end_ns == history.facts["phases"]["end"] and history.facts.get("recovered") is False
         anomaly = Anomaly("no-recovery" if is_final else "no-progress", message, time_ns=wait.start_ns)
@@ -161,6 +170,11 @@ class Stalls(Findings):
             lambda: cause or why_no_write(history, period.present, wait.start_ns, wait.end_ns),
             must_vote=period.present if period.absent else (),
         )
+
+
+def _have_clients_lagged(history: History, bound_ns: int) -> bool:
+    # The clients run in the harness. While that stands still, their writes time out at any system.
+    return history.facts.get("loop_lag_ns", 0) > _MAX_CLIENT_LAG_SHARE * bound_ns
 
 
 def _deaf_leader(history: History, period: Period, wait: Wait) -> Cause | None:

@@ -192,3 +192,14 @@ def test_a_stall_of_the_clients_is_not_blamed_on_the_system(lag_s, expected):
     scene = stuck()
     scene.facts["loop_lag_ns"] = lag_s * NS
     assert outcome(of_writes(scene)) == expected
+
+
+@pytest.mark.parametrize(
+    ("writes_until_s", "lag_s", "expected"), [(17, 5, "unknown"), (17, 1, "yes"), (25, 1, "no-progress")]
+)
+def test_the_host_is_named_if_its_lag_has_cost_the_proof_of_a_stall(writes_until_s, lag_s, expected):
+    scene = Scene().writes(5, writes_until_s, "fail")
+    scene.facts |= {"loop_lag_ns": lag_s * NS, "stalled": "far-behind waited in vain for a write"}
+    verdict = of_writes(scene)
+    assert outcome(verdict) == expected
+    assert verdict.evidence["host_too_slow"] == (expected == "unknown")
