@@ -26,6 +26,8 @@ DID_NOTHING = "did none of its work"
 _DID_LESS = "did only a part of its work"
 # How long a control is repeated at most to wear a service out.
 _WEARING_S = 20.0
+# An application that is still busy after so many watches may never become quiet.
+_MAX_WATCHES = 3
 
 
 def plain_run(expected: Expected, actions: Sequence[Action], linger_s: float = 0.0) -> Steps[Run]:
@@ -102,6 +104,19 @@ def without_timers(expected: Expected) -> Steps[None]:
     """Start afresh if late work of an earlier trial may be due."""
     if expected.habits.memory.pending:
         yield from afresh(expected)
+
+
+def wait_out_timers(expected: Expected) -> Steps[None]:
+    """Wait until a whole watch has no late work, so that the programs keep their memory. Otherwise start afresh.
+
+    One watch is not enough, because a worker may take the retries of many trials one at a time.
+    """
+    habits = expected.habits
+    for _ in range(_MAX_WATCHES):
+        late_work = yield from runs.watch(habits, habits.settings.late_watch_s)
+        if not late_work.changes:
+            return
+    yield from afresh(expected)
 
 
 def wears_out(expected: Expected, most_runs: int) -> Steps[str]:

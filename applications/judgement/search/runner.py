@@ -11,6 +11,7 @@ from crosswind.applications.explore.running.attempt import Attempt, Plan
 from crosswind.applications.explore.running.stopwatch import timed
 from crosswind.applications.explore.search.confirm import conclude
 from crosswind.applications.judgement.actions import Case
+from crosswind.applications.judgement.learning.controls import wait_out_timers
 from crosswind.applications.judgement.model.expected import Expected
 from crosswind.applications.judgement.model.lessons import Confirmed, NeverGivesUp
 from crosswind.applications.judgement.search.application import Application
@@ -25,7 +26,12 @@ from crosswind.applications.stores import Difference
 _NO_TIMEOUT = (
     "another request has kept waiting on this link, so this one is assumed to have no timeout either"
 )
-_JUDGED_ONCE = "the data was judged only after one fault, since timers may disturb the fault's repetitions"
+# Each of these faults costs a whole watch, so they are few.
+_WATCHED_FAULTS = 3
+_PARTLY_JUDGED = (
+    f"the data was judged only after the first fault and the last {_WATCHED_FAULTS},"
+    " since timers disturb the quick repetitions between them"
+)
 
 
 class CaseRunner:
@@ -75,19 +81,21 @@ class CaseRunner:
         return self._first_attempt(self._task(plan))
 
     def run_despite_timers(self, plan: Plan) -> Attempt:
-        """Judge the data after one fault, and then repeat the fault only to see whether the application breaks.
+        """Repeat a fault quickly to see whether the application breaks, and then with watches to judge its data.
 
         A restart between the faults would end their timers, but would also undo damage that adds up.
         """
-        task = self._task(plan)
-        single = self._first_attempt(replace(task, repeats_fault=False))
-        if single.trial.outcome is not Outcome.OK:
-            return single
-        repeated = self._first_attempt(replace(task, tolerates_late_work=True))
-        if repeated.trial.finding:
-            return repeated
-        single.trial.excused.append(_JUDGED_ONCE)
-        return single
+        assert plan.point
+        quick = self._first_attempt(replace(self._task(plan), tolerates_late_work=True))
+        if quick.trial.finding:
+            return quick
+
+        self.application.run(wait_out_timers(self.expected))
+        self.watched_alone.add(plan.point)
+        watched = self._first_attempt(replace(self._task(plan), watched_faults=_WATCHED_FAULTS))
+        if watched.trial.outcome is Outcome.OK:
+            watched.trial.excused.append(_PARTLY_JUDGED)
+        return watched
 
     def examine(self, plan: Plan, tables: frozenset[str], seconds: float) -> Attempt:
         """Repeat a failed trial, and give the application some time to repair these tables."""
@@ -138,6 +146,7 @@ class CaseRunner:
             tolerates_late_work=has_broken and not has_wrong_data,
             may_assume=is_patient and point not in self._in_full,
             is_watched=point in self.watched_alone,
+            watched_faults=_WATCHED_FAULTS if earlier else 1,
             is_first_fault=plan.is_first_fault,
         )
 

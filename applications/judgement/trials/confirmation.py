@@ -122,7 +122,8 @@ def _tell_from_chance(
     if not hits and len(repetitions) >= 2 and _may_stand_in(first.run, last, wanted):
         return Conclusion(first, repetitions[-1])
 
-    if len(hits) >= (_hits_in_a_row(first.run, wanted) if len(hits) == len(repetitions) else _RARE_HITS):
+    has_always_hit = len(hits) == len(repetitions)
+    if len(hits) >= (_hits_in_a_row(first.run, wanted) if has_always_hit else _RARE_HITS):
         return _confirm_hits(task, first, repetitions, hits, control_count)
     # Two controls in a row break the step with what happens in every second run.
     if control_count < (2 if len(repetitions) == 2 else 1):
@@ -130,7 +131,9 @@ def _tell_from_chance(
         may_lack_timer = len(repetitions) * first.run.trial.seconds < IDLE_S
         return NeedsControl((last.exposure_s or first.run.exposure_s) if may_lack_timer else 0.0)
     spent_s = last.began_s + last.trial.seconds - repetitions[0].began_s
-    if len(repetitions) >= _MAX_RESULTS or spent_s >= _MAX_REPEATING_S:
+    # A failure that comes back each time needs only a few repetitions, so it gets them however slow they are.
+    is_out_of_time = spent_s >= _MAX_REPEATING_S and not has_always_hit
+    if len(repetitions) >= _MAX_RESULTS or is_out_of_time:
         return Conclusion(first, note=f"came back in {len(hits)} of {len(repetitions)} repetitions")
     return NeedsRun(first.run.trial.order)
 
@@ -205,10 +208,12 @@ def _runs_allowed(task: Task, streak: Sequence[TrialRun]) -> int:
     last = streak[-1]
     if task.point and task.point.later and last.trial.outcome is Outcome.NOT_HIT:
         return _MAX_FAULTS  # only some runs have its exchange
+    if not task.repeats_fault or last.trial.outcome is not Outcome.OK:
+        return 1
+    if task.is_watched:
+        return task.watched_faults
     has_time = last.began_s + last.trial.seconds - streak[0].began_s <= _MAX_FAULTS_S
-    if task.repeats_fault and not task.is_watched and last.trial.outcome is Outcome.OK and has_time:
-        return _MAX_FAULTS
-    return 1
+    return _MAX_FAULTS if has_time else 1
 
 
 def _repetitions_allowed(run: TrialRun, order: str, *, is_first: bool) -> int:

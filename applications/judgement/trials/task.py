@@ -23,6 +23,7 @@ class Task:
     tolerates_late_work: whether a run is judged only by the rule `alive` if timers of earlier runs may fire in it
     may_assume:  whether the trial may rely on how the caller has handled another silence on its link
     is_watched:  whether the trial waits for late work before it is judged
+    watched_faults: how many faults a trial gets that both repeats its fault and is watched
     is_replay:   whether it belongs to a shared watch, so that its own timers and those of earlier trials must stay
     may_restart: whether its reset may restart programs
     examined:    the tables of a new finding, which get `examining_s` to be repaired
@@ -43,6 +44,7 @@ class Task:
     is_fresh: bool = False
     is_first_fault: bool = False
     tolerates_late_work: bool = False
+    watched_faults: int = 1
 
 
 @dataclass(slots=True)

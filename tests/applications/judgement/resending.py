@@ -20,6 +20,7 @@ seen_events = set()
 backlog = []
 failure_numbers = itertools.count(1)
 slots = threading.Semaphore(4)
+worker = threading.Lock()
 
 
 def charge(**headers):
@@ -98,6 +99,41 @@ def queues_charge_with_key_and_leaks():
     status = queues_charge_with_key()
     if status == 200:
         slots.release()
+    return status
+
+
+def queues_charge_and_resends(is_due):
+    status = queues_charge_with_key()
+    if status == 202 and is_due(next(failure_numbers)):
+        charge()
+    return status
+
+
+def queues_and_resends_from_third_failure():
+    return queues_charge_and_resends(lambda number: number >= 3)
+
+
+def queues_and_resends_from_sixth_failure():
+    return queues_charge_and_resends(lambda number: number >= 6)
+
+
+def queues_and_resends_at_every_third_failure():
+    return queues_charge_and_resends(lambda number: number % 3 == 0)
+
+
+def resends_with_key_one_at_a_time():
+    """Retry as a slow worker does, so that the retries of quick repetitions outlast a watch."""
+    key = {"Idempotency-Key": uuid.uuid4().hex}
+
+    def retry():
+        with worker:
+            time.sleep(2)
+            with contextlib.suppress(OSError):
+                charge(**key)
+
+    status = do_or_queue(lambda: charge(**key))
+    if status == 202:
+        threading.Thread(target=retry, daemon=True).start()
     return status
 
 

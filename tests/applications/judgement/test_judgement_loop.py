@@ -14,7 +14,7 @@ from crosswind.applications.judgement.model.waits import Waits, is_over, is_rest
 from crosswind.applications.judgement.rules.evidence import Verdict
 from crosswind.applications.judgement.session import Session
 from crosswind.applications.judgement.trials import race, running
-from crosswind.applications.judgement.trials.confirmation import confirm, first_result
+from crosswind.applications.judgement.trials.confirmation import Controlled, NeedsRun, confirm, first_result
 from crosswind.applications.judgement.trials.loop import MAX_SETBACKS, settle
 from crosswind.applications.judgement.trials.task import Task
 from crosswind.applications.results.finding import Finding, Rule
@@ -95,6 +95,15 @@ def test_a_failure_keeps_the_rule_that_most_of_its_runs_break(odd_run):
     conclusion = confirm(RACE, runs, confirmed=())
     assert conclusion.repetition.run.finding.rule is Rule.SERIAL
     assert conclusion.note == "another run of this trial broke the rule `acknowledged`"
+
+
+@pytest.mark.parametrize(("second_end", "goes_on"), [(votes(1), True), (votes(2), False)])
+def test_slow_repetitions_go_on_only_while_each_one_fails(second_end, goes_on):
+    poll = Poll(votes(1), second_end)
+    runs = [poll.session.run(settle(poll.session.model, RACE, first_result)).first.run for _ in range(2)]
+    runs[1].trial.seconds = 100
+    decision = confirm(RACE, [*runs, Controlled()], confirmed=())
+    assert isinstance(decision, NeedsRun) == goes_on
 
 
 def test_a_rare_failure_needs_forty_controls():

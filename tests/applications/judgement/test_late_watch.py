@@ -174,10 +174,11 @@ def test_a_single_trial_stays_unconfirmed_if_its_late_work_changes_nothing_in_th
 
 
 @pytest.mark.long
-def test_a_single_trial_is_not_blamed_for_the_late_work_of_its_own_repetitions():
-    result = explored("queues_charge_with_key", delay_s=4, watch_s=6, trial=LOST_CHARGE)
+@pytest.mark.parametrize("name", ["queues_charge_with_key", "resends_with_key_one_at_a_time"])
+def test_a_single_trial_is_not_blamed_for_the_late_work_of_its_own_repetitions(name):
+    result = explored(name, delay_s=4, watch_s=6, trial=LOST_CHARGE)
     assert result.exit_code == 0
-    assert any(note.startswith("the data was judged only after one fault") for note in result.notes)
+    assert any(note.startswith("the data was judged only after the first fault") for note in result.notes)
 
 
 @pytest.mark.long
@@ -191,6 +192,13 @@ def test_a_single_trial_is_not_blamed_for_the_late_work_of_its_own_repetitions()
 )
 def test_a_single_trial_shows_late_work_and_damage_that_adds_up(name, finding):
     assert names_of(explored(name, delay_s=4, watch_s=6, trial=LOST_CHARGE)) == [finding]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("when", ["from_third_failure", "from_sixth_failure", "at_every_third_failure"])
+def test_a_harmless_late_retry_hides_no_bug_at_a_later_fault_of_a_single_trial(when):
+    name = f"queues_and_resends_{when}"
+    assert names_of(explored(name, delay_s=4, watch_s=6, trial=LOST_CHARGE)) == [DOUBLE_CHARGE.format(name)]
 
 
 @pytest.mark.long
