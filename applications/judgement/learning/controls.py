@@ -106,8 +106,8 @@ def without_timers(expected: Expected) -> Steps[None]:
         yield from afresh(expected)
 
 
-def wait_out_timers(expected: Expected) -> Steps[None]:
-    """Wait until a whole watch has no late work, so that the programs keep their memory. Otherwise start afresh.
+def wait_out_timers(expected: Expected) -> Steps[bool]:
+    """Wait until a whole watch has no late work. Return False if the application stays busy.
 
     One watch is not enough, because a worker may take the retries of many trials one at a time.
     """
@@ -115,8 +115,8 @@ def wait_out_timers(expected: Expected) -> Steps[None]:
     for _ in range(_MAX_WATCHES):
         late_work = yield from runs.watch(habits, habits.settings.late_watch_s)
         if not late_work.changes:
-            return
-    yield from afresh(expected)
+            return True
+    return False
 
 
 def wears_out(expected: Expected, most_runs: int) -> Steps[str]:

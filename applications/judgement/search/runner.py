@@ -11,7 +11,7 @@ from crosswind.applications.explore.running.attempt import Attempt, Plan
 from crosswind.applications.explore.running.stopwatch import timed
 from crosswind.applications.explore.search.confirm import conclude
 from crosswind.applications.judgement.actions import Case
-from crosswind.applications.judgement.learning.controls import wait_out_timers
+from crosswind.applications.judgement.learning.controls import afresh, wait_out_timers
 from crosswind.applications.judgement.model.expected import Expected
 from crosswind.applications.judgement.model.lessons import Confirmed, NeverGivesUp
 from crosswind.applications.judgement.search.application import Application
@@ -31,6 +31,10 @@ _WATCHED_FAULTS = 3
 _PARTLY_JUDGED = (
     f"the data was judged only after the first fault and the last {_WATCHED_FAULTS},"
     " since timers disturb the quick repetitions between them"
+)
+_RESTARTED = (
+    "the services were restarted before the last faults, since their late work did not end;"
+    " a bug that needs many faults may be missed"
 )
 
 
@@ -90,11 +94,14 @@ class CaseRunner:
         if quick.trial.finding:
             return quick
 
-        self.application.run(wait_out_timers(self.expected))
+        notes = [_PARTLY_JUDGED]
+        if not self.application.run(wait_out_timers(self.expected)):
+            self.application.run(afresh(self.expected))
+            notes.append(_RESTARTED)
         self.watched_alone.add(plan.point)
         watched = self._first_attempt(replace(self._task(plan), watched_faults=_WATCHED_FAULTS))
         if watched.trial.outcome is Outcome.OK:
-            watched.trial.excused.append(_PARTLY_JUDGED)
+            watched.trial.excused += notes
         return watched
 
     def examine(self, plan: Plan, tables: frozenset[str], seconds: float) -> Attempt:

@@ -137,6 +137,21 @@ def resends_with_key_one_at_a_time():
     return status
 
 
+def queues_charge_and_never_stops():
+    key = {"Idempotency-Key": uuid.uuid4().hex}
+
+    def retry_forever():
+        while True:
+            time.sleep(3)
+            with contextlib.suppress(OSError):
+                charge(**key)
+
+    status = do_or_queue(lambda: charge(**key))
+    if status == 202 and next(failure_numbers) == 4:
+        threading.Thread(target=retry_forever, daemon=True).start()
+    return status
+
+
 def queues_order():
     order = f"order:{uuid.uuid4().hex}"
     return do_or_queue(lambda: db.set(order, "open"))

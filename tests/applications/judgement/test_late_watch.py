@@ -202,6 +202,13 @@ def test_a_harmless_late_retry_hides_no_bug_at_a_later_fault_of_a_single_trial(w
 
 
 @pytest.mark.long
+def test_a_single_trial_says_so_if_endless_late_work_has_forced_a_restart():
+    result = explored("queues_charge_and_never_stops", delay_s=4, watch_s=6, trial=LOST_CHARGE)
+    assert result.exit_code == 0
+    assert any(note.startswith("the services were restarted before") for note in result.notes)
+
+
+@pytest.mark.long
 def test_late_work_that_needs_no_fault_is_no_finding():
     result = explored("always_writes_late gives_up")
     assert result.exit_code == 0
