@@ -78,4 +78,4 @@ def replicas_of(cluster: Cluster) -> Replicas:
 def ruled_out(why_unusable: str, *, is_last: bool) -> Evidence:
     """Return the evidence of a test that was planned for a method `state` which serves another purpose."""
     reason = f"`state` cannot be compared: {why_unusable}"
-    return Evidence(False, (), reason, {"ruled_out": reason}, is_last=is_last)
+    return Evidence(False, (), reason, {"not_tested": reason}, is_last=is_last)

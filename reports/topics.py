@@ -20,10 +20,15 @@ from crosswind.reports.raft.lessons import lesson_of
 FILE = "tests.json"
 # A test ends with the verdict of its run, such as "PASS", or with one of these.
 ERROR = "ERROR"
+# The system's design excludes the test's case, whatever the timing.
+CANNOT_HAPPEN = "cannot happen"
+# The class, the system's settings or the machine lack something that the test needs.
+NOT_TESTED = "not tested"
+# Earlier releases stored this for both.
 SKIPPED = "skipped"
 NOT_RUN = "not run"
 VALIDITIES = {outcome: validity for validity, outcome in words.OUTCOME.items()}
-_WORST_FIRST = ("FAIL", ERROR, "UNKNOWN", "VACUOUS", "PASS", SKIPPED, NOT_RUN)
+_WORST_FIRST = ("FAIL", ERROR, "UNKNOWN", "VACUOUS", "PASS", NOT_TESTED, CANNOT_HAPPEN, SKIPPED, NOT_RUN)
 
 
 class Violation(Struct, frozen=True):
@@ -54,6 +59,10 @@ class Outcome(Struct, frozen=True):
     command: str = ""
     run: str = ""
     duration_s: float = 0.0
+
+    @property
+    def is_skipped(self) -> bool:
+        return self.ending in (CANNOT_HAPPEN, NOT_TESTED, SKIPPED)
 
 
 class TopicRow(NamedTuple):

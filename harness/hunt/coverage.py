@@ -35,6 +35,7 @@ from crosswind.reports.hunt.units import (
     WORKLOADS,
     cases_drawn,
     cases_tried,
+    not_tested,
     points_of,
     ruled_out,
 )
@@ -80,6 +81,7 @@ def _enter_choices(
         account.tried(unit, case)
 
     impossible_cases = ruled_out(outcomes)
+    untested_cases = not_tested(outcomes)
     for case in all_cases:
         if case in tried_cases:
             continue
@@ -87,7 +89,10 @@ def _enter_choices(
             account.leave_out(unit, case, f"ruled out: {impossible_cases[case]}", Effect.NONE)
             continue
         endings = {outcome.ending for outcome in outcomes if case in cases_drawn(outcome)[unit]}
-        reason = space.why_not(case) or _why_untried(space, unit, case, endings, outcomes)
+        if case in untested_cases:
+            reason = f"not tested: {untested_cases[case]}"
+        else:
+            reason = space.why_not(case) or _why_untried(space, unit, case, endings, outcomes)
         # A hunt cannot pass without a case that the user named, unless a known finding has ended that case's runs.
         if space.is_asked(case) and "excluded" not in endings:
             account.leave_out(unit, case, f"asked for, but {reason}", Effect.UNKNOWN)
@@ -255,7 +260,7 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
         if outcome.is_judged:
             account.tried(RUNS, case)
         elif outcome.ending == "skipped":
-            account.leave_out(RUNS, case, "its scenario is ruled out", Effect.NONE)
+            account.leave_out(RUNS, case, "its scenario cannot be played", Effect.NONE)
         elif outcome.blocks_pass and not broke:
             account.leave_out(RUNS, case, outcome.why, Effect.UNKNOWN)
         elif outcome.doubted:

@@ -268,7 +268,11 @@ def _record_ending(
                 f"it may be stuck: it had not recovered {job.stall_allowance_s:g} s after the time limit"
             )
             outcome.blocks_pass = True
-    elif error is None and (reason := _why_ruled_out(outcome, run)):
+    elif error is None and (reason := _why_skipped(outcome, run, "not_tested")):
+        outcome.ending = "skipped"
+        outcome.is_untested = True
+        outcome.why = reason
+    elif error is None and (reason := _why_skipped(outcome, run, "ruled_out")):
         outcome.ending = "skipped"
         outcome.why = reason
     elif run.validity is not Validity.YES:
@@ -316,13 +320,13 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
     outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
 
 
-def _why_ruled_out(outcome: Outcome, run: Run) -> str:
-    """Return why the system's design makes the only scenario of a run impossible, or "" if nothing shows that."""
+def _why_skipped(outcome: Outcome, run: Run, key: str) -> str:
+    """Return the reason that the only fault of a run has recorded under this key, or "" if there is none."""
     faults = list(run.history.faults())
     is_only_fault = len(faults) == 1 and not outcome.attempt.mix.takes_turns
     if not is_only_fault or run.validity is Validity.UNKNOWN:
         return ""
-    return str(faults[0].evidence.get("ruled_out", ""))
+    return str(faults[0].evidence.get(key, ""))
 
 
 def _client_warnings(run: Run) -> dict[str, str]:

@@ -20,7 +20,7 @@ from crosswind.reports import words
 from crosswind.reports.secrets import hide
 from crosswind.reports.stored.record import Run, skim
 from crosswind.reports.terminal.text import findings_of
-from crosswind.reports.topics import SKIPPED, Outcome, violations_of
+from crosswind.reports.topics import CANNOT_HAPPEN, NOT_TESTED, Outcome, violations_of
 
 # The property of a test's report that has its `Outcome`, as JSON.
 OUTCOME = "crosswind-outcome"
@@ -32,7 +32,7 @@ MAX_RUNS = 4
 
 
 class DefaultItem(RunItem):
-    """A run that is repeated if it was vacuous, and skipped if this Raft rules its case out."""
+    """A run that is repeated if it was vacuous, and skipped if its case cannot happen or cannot be tested."""
 
     def __init__(self, *, test: DefaultTest, live: Path, **others: Any) -> None:
         super().__init__(plan=test.plan, live=live, **others)
@@ -63,7 +63,7 @@ class DefaultItem(RunItem):
             result = self._run_as_basis(runs) if self._test.name == NO_FAULT else self._run_on_basis(runs)
             with internal_errors_named():
                 outcome = outcome_of(self._test, result)
-            if outcome.ending == SKIPPED or not _lacks_only_luck(result) or self._stopped.exists():
+            if outcome.is_skipped or not _lacks_only_luck(result) or self._stopped.exists():
                 break
             earlier_reasons.append(outcome.reason)
         if earlier_reasons and result.validity is Validity.YES:
@@ -71,8 +71,8 @@ class DefaultItem(RunItem):
             reason = f"{outcome.reason}; {repetition}" if outcome.reason else repetition
             outcome = msgspec.structs.replace(outcome, reason=reason)
         _record(self, outcome)
-        if outcome.ending == SKIPPED:
-            pytest.skip(outcome.reason)
+        if outcome.is_skipped:
+            pytest.skip(f"{outcome.ending}: {outcome.reason}")
         return result
 
     def _run_as_basis(self, runs: Path) -> Result:
@@ -115,8 +115,8 @@ class LeftOutItem(Item):
 
     def execute(self, root: Path) -> NoReturn:
         test = self._test
-        _record(self, Outcome(test.name, test.sentence, test.topic, SKIPPED, hide(test.reason)))
-        pytest.skip(hide(test.reason))
+        _record(self, Outcome(test.name, test.sentence, test.topic, NOT_TESTED, hide(test.reason)))
+        pytest.skip(f"{NOT_TESTED}: {hide(test.reason)}")
 
 
 def outcome_of(test: DefaultTest, result: Result) -> Outcome:
@@ -142,8 +142,9 @@ def outcome_of(test: DefaultTest, result: Result) -> Outcome:
 
     reason = next(verdict.summary for verdict in result.verdicts if verdict.valid is result.validity)
     if result.validity is Validity.VACUOUS:
-        if why_ruled_out := _evidence(run, "ruled_out"):
-            return msgspec.structs.replace(outcome, ending=SKIPPED, reason=why_ruled_out)
+        for key, ending in (("not_tested", NOT_TESTED), ("ruled_out", CANNOT_HAPPEN)):
+            if why_skipped := _evidence(run, key):
+                return msgspec.structs.replace(outcome, ending=ending, reason=hide(why_skipped))
         if step := _evidence(run, "not_reached"):
             reason = f"did not reach the step: {step}"
     return msgspec.structs.replace(outcome, reason=hide(words.readable(reason)))

@@ -130,7 +130,7 @@ class CatchUp(ReplicaFault):
             Random(step.options["pick"]).shuffle(moments)
             moment = min(moments, key=lambda moment: (turns[moment], survey.priority(moment)))
         else:
-            interruption.facts["ruled_out"] = (
+            interruption.facts["not_tested"] = (
                 f"a follower that had missed {survey.missed_writes} writes made no disk call to catch up;"
                 " keep the data in node.directory"
             )
@@ -193,7 +193,7 @@ class CatchUp(ReplicaFault):
             )
         if failure:
             parts.append(failure)
-        summary = facts.get("ruled_out") or "; ".join(parts)
+        summary = facts.get("not_tested") or "; ".join(parts)
         facts["also_down"] = list(follower.peers)
         return Evidence("point" in facts, (follower.node,), summary, facts, is_last=failure is not None)
 

@@ -159,7 +159,7 @@ async def _is_held_under_load(cluster: CanCatchUp, node: str) -> bool:
 
 def _without_snapshots(sign: str) -> Evidence:
     reason = f"{sign}; to test snapshots, let the nodes take one every 50 entries"
-    return Evidence(False, (), reason, {"ruled_out": reason})
+    return Evidence(False, (), reason, {"not_tested": reason})
 
 
 def _progress(cluster: CanCatchUp) -> _Progress:

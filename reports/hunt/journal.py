@@ -18,7 +18,7 @@ HUNTS = Path("reports/hunts")
 FILE = "hunt.jsonl"
 
 # Besides a run's verdicts: its finding is "excluded"; it was "dropped", since the system cannot run the
-# combination; it was "cut" short by the end of the hunt; or it was "skipped", since the system rules its scenario out.
+# combination; it was "cut" short by the end of the hunt; or it was "skipped", since its scenario cannot be played.
 Ending = Literal["yes", "no", "unknown", "vacuous", "excluded", "dropped", "cut", "skipped"]
 Purpose = Literal["search", "repeat", "shrink"]
 
@@ -258,6 +258,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     hung:      whether the run's process had to be killed. It is then unknown how far the run had come
     beside:    the greatest number of the hunt's other clusters that ran at the same time
     blocks_pass: whether the run showed a sign of a bug that no passing run refutes, such as data that stays unreadable
+    is_untested: whether a skipped run lacked something in the class or on the machine. Otherwise its case cannot happen
     """
 
     attempt: Attempt
@@ -296,6 +297,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     blocks_pass: bool = False
     mapping: list[str] = []
     beside: int = 0
+    is_untested: bool = False
 
     @property
     def failures(self) -> list[Failure]:

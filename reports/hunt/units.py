@@ -55,8 +55,19 @@ def points_of(outcomes: Sequence[Outcome]) -> list[dict[str, Any]]:
 
 def ruled_out(outcomes: Sequence[Outcome]) -> dict[str, str]:
     """Return {scenario: why the system's design makes it impossible}, unless another run has reached it."""
+    return _why_skipped(outcomes, is_untested=False)
+
+
+def not_tested(outcomes: Sequence[Outcome]) -> dict[str, str]:
+    """Return {scenario: what the class or the machine lacks for it}, unless another run has reached it."""
+    return _why_skipped(outcomes, is_untested=True)
+
+
+def _why_skipped(outcomes: Sequence[Outcome], *, is_untested: bool) -> dict[str, str]:
     tried_faults = {fault for outcome in outcomes for fault in outcome.faults_tried}
     reasons = {
-        outcome.attempt.mix.nemeses[0]: outcome.why for outcome in outcomes if outcome.ending == "skipped"
+        outcome.attempt.mix.nemeses[0]: outcome.why
+        for outcome in outcomes
+        if outcome.ending == "skipped" and outcome.is_untested == is_untested
     }
     return {fault: reason for fault, reason in reasons.items() if fault not in tried_faults}

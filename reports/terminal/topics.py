@@ -11,20 +11,20 @@ from crosswind.reports.topics import NOT_RUN, VALIDITIES, Outcome, by_rule, by_t
 from crosswind.reports.words import visible
 
 _TOPIC_WIDTH = 13
-_ENDING_WIDTH = 9
 _ABOUT_VACUOUS = "A VACUOUS test could not show its bug. Fix any broken rule, and then try it alone, with -k."
 
 
 def topic_lines(outcomes: Sequence[Outcome], width: int, *, colour: bool = False) -> list[str]:
     """Return the table. Tests that did not run are only counted."""
     ended = [outcome for outcome in outcomes if outcome.ending != NOT_RUN]
+    ending_width = max((len(outcome.ending) for outcome in ended), default=0) + 2
     lines = []
     last_topic = None
     for row in by_topic(ended):
         topic = "" if row.topic == last_topic else row.topic
         last_topic = row.topic
         text = f"{_names(row.tests)}: {row.reason}" if row.reason else _names(row.tests)
-        first, *rest = _labelled(f"{topic:<{_TOPIC_WIDTH}}{row.ending:<{_ENDING_WIDTH}}", text, width)
+        first, *rest = _labelled(f"{topic:<{_TOPIC_WIDTH}}{row.ending:<{ending_width}}", text, width)
         if row.ending in VALIDITIES:
             first = first.replace(row.ending, paint(row.ending, VALIDITIES[row.ending], colour=colour), 1)
         lines += [first, *rest]

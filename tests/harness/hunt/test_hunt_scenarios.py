@@ -74,6 +74,18 @@ def test_a_scenario_that_is_ruled_out_is_no_gap_but_an_unreached_one_is():
     assert f"rules out {RULED_OUT}: its reason" in Path("report.html").read_text()
 
 
+def test_a_scenario_that_was_not_tested_is_a_gap_and_is_not_repeated():
+    def model(attempt, schedule):
+        if attempt.mix.nemeses == (RULED_OUT,):
+            return Outcome(attempt, "skipped", "it needs a disk", is_untested=True)
+        return None
+
+    summary = hunted(model, **RAFT)
+    assert f"{RULED_OUT}: not tested: it needs a disk" in summary.gaps
+    assert summary.ruled_out == {}
+    assert [mix.nemeses for mix in mixes(summary)].count((RULED_OUT,)) == 1
+
+
 @pytest.mark.parametrize(
     ("faults", "verdict"),
     [((RULED_OUT, "kill"), "yes"), ((UNREACHED, "kill"), "unknown"), ((RULED_OUT,), "vacuous")],

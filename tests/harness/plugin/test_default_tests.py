@@ -170,7 +170,7 @@ def test_a_cluster_that_does_not_start_is_reported_once(pytester):
     pytester.makepyfile(store=CLASS)
     done = pytester.runpytest_subprocess("-m", "nemesis", "--system=store.py", "-n2")
     assert done.parseoutcomes()["failed"] == 1
-    done.stdout.fnmatch_lines(["elections    ERROR    no-fault: *", "* tests did not run."])
+    done.stdout.fnmatch_lines(["elections    ERROR  *no-fault: *", "* tests did not run."])
 
 
 @pytest.mark.slow
