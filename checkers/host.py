@@ -1,4 +1,4 @@
-"""Checks time limits, and allows extra time for delays caused by the host that runs the test."""
+"""Checks time limits, and tells the delays of the system from those that the host of the test may have caused."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from enum import Enum
 class Met(Enum):
     """The result of checking a time limit.
 
-    HOST_TOO_SLOW means that the limit was missed, but the host itself stalled for longer than the limit, so the system
-    under test may not be at fault.
+    Only IN_TIME means that the limit was met, and only LATE that the system is to blame.
+
+    WITHIN_LAG:    the limit was missed by no more than the host's lag. A longer wait could still prove LATE
+    HOST_TOO_SLOW: the host itself stalled for longer than the limit, so that no wait can prove anything
     """
 
     IN_TIME = "in time"
+    WITHIN_LAG = "within the host's lag"
     LATE = "late"
     HOST_TOO_SLOW = "host too slow"
 
@@ -48,13 +51,23 @@ def judge(lag: Sequence[tuple[int, int]], start_ns: int, end_ns: int, bound_ns: 
     """Return whether a wait from start_ns to end_ns met the time limit `bound_ns`.
 
     end_ns is when the awaited event happened, or a time at which it still had not happened.
-    The limit is extended by the host's lag during the wait, but at most doubled. If the wait exceeds the extended
-    limit, the result is LATE. It is HOST_TOO_SLOW instead if the lag alone was longer than the original limit.
+    The system is blamed only beyond the limit plus the host's lag during the wait, and at most twice the limit.
     """
     took_ns = end_ns - start_ns
     if took_ns <= bound_ns:
         return Met.IN_TIME
     lagged_ns = lag_within(lag, start_ns, min(end_ns, start_ns + 2 * bound_ns))
     if took_ns <= bound_ns + min(lagged_ns, bound_ns):
-        return Met.IN_TIME
+        return Met.WITHIN_LAG
     return Met.HOST_TOO_SLOW if lagged_ns > bound_ns else Met.LATE
+
+
+def tolerated(delays: Sequence[str]) -> list[str]:
+    """Return the warning about delays that missed a limit of a few timer periods, but were WITHIN_LAG.
+
+    One hiccup of any busy host misses such a limit, so the run still passes. A limit of progress is never tolerated.
+    """
+    if not delays:
+        return []
+    more = f" (and {len(delays) - 1} more)" if len(delays) > 1 else ""
+    return [f"over the limit, but by less than the host has stalled: {delays[0]}{more}"]

@@ -107,7 +107,7 @@ class Stalls(Findings):
             )
 
     def _judge_outage(self, period: Period, writes: Writes) -> None:
-        earlier_count = len(self.anomalies)
+        earlier_count = len(self.anomalies) + len(self.unknown)
         has_leader = self._tests_outages and _spares_leader(self._history, period)
         has_succeeded = False
         for wait in writes.waits(period):
@@ -118,7 +118,7 @@ class Stalls(Findings):
                 self.slowest_first_ns = max(self.slowest_first_ns, wait.length_ns)
                 has_succeeded = True
                 has_leader = self._tests_outages
-        if has_succeeded or len(self.anomalies) > earlier_count:
+        if has_succeeded or len(self.anomalies) + len(self.unknown) > earlier_count:
             self.outages_judged += 1
         else:
             self.outages_too_short += 1

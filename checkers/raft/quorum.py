@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from crosswind.checkers.history import Call, FaultWindow, History
-from crosswind.checkers.host import TOO_SLOW, Met, judge
+from crosswind.checkers.host import TOO_SLOW, Met, judge, tolerated
 from crosswind.checkers.raft import events
 from crosswind.checkers.raft.liveness.periods import strikes_nodes
 from crosswind.checkers.raft.recovery import conclude_delays
@@ -63,7 +63,8 @@ def quorum(history: History) -> Verdict:
         [] if read_count or step_downs.in_time else ["no read crossed a delay, and no leader was isolated"]
     )
     evidence = {"reads": read_count, "situations": {"an isolated leader": step_downs.in_time}}
-    return conclude_delays(NAME, summary, history, [step_downs], vacuous, evidence)
+    warnings = tolerated(step_downs.within_lag)
+    return conclude_delays(NAME, summary, history, [step_downs], vacuous, evidence, warnings)
 
 
 def _required_round_trip_ms(call: Call, round_trips_ms: dict[str, float]) -> float:
@@ -76,6 +77,7 @@ def _required_round_trip_ms(call: Call, round_trips_ms: dict[str, float]) -> flo
 @dataclass
 class _StepDowns:
     in_time: int = 0
+    within_lag: list[str] = field(default_factory=list)
     anomalies: list[Anomaly] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
 
@@ -96,8 +98,11 @@ def _step_downs(history: History, bound_ns: int) -> _StepDowns:
             result.anomalies.append(Anomaly("leads-alone", message, (), (earlier_roles[-1],), led_until_ns))
         elif timeliness is Met.HOST_TOO_SLOW:
             result.unknown.append(f"{TOO_SLOW}: {message}")
-        elif led_until_ns < heal_ns:
-            result.in_time += 1
+        else:
+            if timeliness is Met.WITHIN_LAG:
+                result.within_lag.append(message)
+            if led_until_ns < heal_ns:
+                result.in_time += 1
     return result
 
 

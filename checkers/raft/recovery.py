@@ -13,7 +13,7 @@ from itertools import accumulate
 from typing import Any, Protocol
 
 from crosswind.checkers.history import History
-from crosswind.checkers.host import TOO_SLOW, Met, judge, only_too_slow
+from crosswind.checkers.host import TOO_SLOW, Met, judge, only_too_slow, tolerated
 from crosswind.checkers.raft import events
 from crosswind.checkers.raft.liveness.elections import Elections
 from crosswind.checkers.raft.liveness.followers import CatchUps
@@ -118,11 +118,13 @@ def _with_event_logs(history: History, periods: Sequence[Period]) -> Verdict:
         "commands_followed": followers.followed,
         "slowest_follower_ms": round(followers.slowest_ns / 1e6, 1),
     }
+    warnings = tolerated(followers.within_lag)
     if "liveness" not in history.facts:
-        return conclude_delays(NAME, summary, history, [leaders, followers], vacuous, evidence)
+        return conclude_delays(NAME, summary, history, [leaders, followers], vacuous, evidence, warnings)
     rest = _Rest(history, periods)
+    warnings += rest.warnings
     return conclude_delays(
-        NAME, summary, history, [rest, leaders, followers], vacuous, evidence | rest.evidence, rest.warnings
+        NAME, summary, history, [rest, leaders, followers], vacuous, evidence | rest.evidence, warnings
     )
 
 
@@ -211,7 +213,7 @@ class _Leaders:
                 f"no leader for {seconds(took_ns)} after {since}; the limit is {seconds(LEADER_BOUND_NS)}"
             )
             self.anomalies.append(Anomaly("no-leader", message, time_ns=start_ns))
-        elif timeliness is Met.HOST_TOO_SLOW:
+        elif timeliness is not Met.IN_TIME:
             self.unknown.append(f"{TOO_SLOW}: {seconds(took_ns)} without a leader after {since}")
         elif has_leader:
             self.slowest_ns = max(self.slowest_ns, took_ns)
@@ -272,7 +274,8 @@ class _LeaderEvidence:
 class _Followers:
     """Checks how soon followers applied each command after the leader did, in periods without faults.
 
-    followed: the number of commands that every follower applied in time
+    followed:   the number of commands that every follower applied in time
+    within_lag: the delays that were over the limit, but count as in time because of the host's lag
     """
 
     def __init__(self, history: History) -> None:
@@ -282,6 +285,7 @@ class _Followers:
         self.anomalies: list[Anomaly] = []
         self.unknown: list[str] = []
         self.followed = 0
+        self.within_lag: list[str] = []
         self.slowest_ns = 0
 
         # After a fault, a node may still be catching up with older entries. So each fault-free period begins only when
@@ -344,10 +348,14 @@ class _Followers:
         until_ns = applied_ns if applied_ns is not None else self._end_ns
         timeliness = judge(self._history.lag, at_ns, until_ns, self._bound_ns)
         took_ms = (until_ns - at_ns) / 1e6
-        if timeliness is Met.IN_TIME:
+        is_in_time = timeliness in (Met.IN_TIME, Met.WITHIN_LAG)
+        delay = f"index {event['index']} reached {node} after {took_ms:.0f} ms"
+        if is_in_time:
             self.slowest_ns = max(self.slowest_ns, until_ns - at_ns)
+            if timeliness is Met.WITHIN_LAG:
+                self.within_lag.append(delay)
         elif timeliness is Met.HOST_TOO_SLOW:
-            self.unknown.append(f"{TOO_SLOW}: index {event['index']} reached {node} after {took_ms:.0f} ms")
+            self.unknown.append(f"{TOO_SLOW}: {delay}")
         else:
             late = f"{took_ms:.0f} ms later" if applied_ns is not None else "never"
             message = (
@@ -355,7 +363,7 @@ class _Followers:
                 f" {node} applied it {late}; the limit is {self._bound_ns // 1_000_000} ms"
             )
             self.anomalies.append(Anomaly("slow-follower", message, (), (event,), at_ns))
-        return timeliness is Met.IN_TIME
+        return is_in_time
 
 
 def _slow_sync_allowance_ns(history: History) -> int:

@@ -329,7 +329,7 @@ class _WorkerChecks:
             )
             kind = "slow-to-come-back" if online else "slow-to-notice"
             self.anomalies.append(Anomaly(kind, message, time_ns=since_ns))
-        elif timeliness is Met.HOST_TOO_SLOW:
+        elif timeliness is not Met.IN_TIME:
             self.unknown.append(
                 f"{TOO_SLOW}: {worker} {_describe_transition(online)} only after {seconds(last_wrong_ns - since_ns)}"
             )

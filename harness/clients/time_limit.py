@@ -38,7 +38,7 @@ class TimeLimit:
             now_ns = self.now_ns()
             if now_ns <= next_check_ns:
                 return False
-            if judge(self._lag(), start_ns, now_ns, limit_ns) is not Met.IN_TIME:
+            if judge(self._lag(), start_ns, now_ns, limit_ns) in (Met.LATE, Met.HOST_TOO_SLOW):
                 return True
             next_check_ns = now_ns + _MARGIN_NS
             return False

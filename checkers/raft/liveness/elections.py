@@ -135,12 +135,16 @@ class Elections(Findings):
             )
 
     def _report_repeats_under_fault(self, period: Period) -> None:
-        if len(self._begun_between(period.start_ns, period.end_ns)) < REPEATED:
+        elections = self._begun_between(period.start_ns, period.end_ns)
+        if len(elections) < REPEATED:
             return
         if period.partial_cut:
             self._warn("elections repeated under a partial partition. Raft allows that; pre-vote prevents it")
         else:
-            self._warn(f"elections repeated while {period.describe()}")
+            self._warn(
+                f"elections repeated while {period.describe()}: {len(elections)} in"
+                f" {seconds(period.end_ns - period.start_ns)}, although the other nodes could reach each other"
+            )
 
     def _warn(self, warning: str) -> None:
         if warning not in self.warnings:

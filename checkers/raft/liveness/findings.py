@@ -33,7 +33,10 @@ class Findings:
     ) -> None:
         """Record a missed limit. must_vote: the nodes that the finding takes for voters"""
         recording = self._history.raft
-        if timeliness is Met.HOST_TOO_SLOW:
+        if timeliness is not Met.LATE:
+            # The cause lets a reader tell a starved cluster from one that sends the same snapshot again and again.
+            if len(self.unknown) < _MAX_EXPLAINED:
+                anomaly = with_cause(anomaly, explain())
             self.unknown.append(f"{TOO_SLOW}: {anomaly.message}")
         elif must_vote and recording and not recording.setup.fixed_members:
             self.unknown.append(f"{anomaly.message}; but the system may have changed its members")

@@ -214,7 +214,7 @@ def test_a_slow_host_is_no_fault_of_the_system() -> None:
     stop = outage(["n3"], 5 * S, 14 * S)
     assert availability(did, stop).valid is Validity.NO
     extended = availability(did, stop, lag=[(12 * S * MS, 4 * S * MS)])
-    assert extended.valid is Validity.VACUOUS, "8.5 s are within 5 s and the 4 that the host stood still"
+    assert extended.valid is Validity.UNKNOWN, "8.5 s are within 5 s and the 4 that the host stood still"
     did = [*went_on(1, 5), *hung(5, 24)]
     stop = outage(["n3"], 5 * S, 24 * S)
     slow = availability(did, stop, lag=[(14 * S * MS, 8 * S * MS)])

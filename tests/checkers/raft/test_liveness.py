@@ -131,6 +131,37 @@ def test_only_a_long_stall_of_the_host_leaves_elections_undecided(lag_ms, expect
     assert outcome(recovery(scene.history())) == expected
 
 
+def on_busy_host(scene):
+    """Let the host lag for 25 ms in each 60 ms, from the fifth second on."""
+    scene.lag += [(5 * NS + step * 60_000_000, 25_000_000) for step in range(600)]
+    return scene
+
+
+@pytest.mark.parametrize(("until_s", "expected"), [(19, "yes"), (30, "unknown"), (38, "no-progress")])
+def test_a_stall_beyond_the_limit_never_passes_on_a_busy_host(until_s, expected):
+    scene = Scene().writes(5, until_s, "fail").writes(until_s, 40, "ok")
+    verdict = of_writes(on_busy_host(scene))
+    assert outcome(verdict) == expected
+    assert verdict.evidence["host_too_slow"] == (expected == "unknown")
+
+
+def test_a_stall_that_the_host_may_explain_is_shown_with_its_cause():
+    summary = of_writes(on_busy_host(stuck().writes(25, 26, "ok"))).summary
+    assert summary.startswith("host too slow: no write succeeded for 20.0 s")
+    assert "Cause: the leader a sent no entry" in summary
+
+
+@pytest.mark.parametrize(("caught_up_s", "expected"), [(24, "yes"), (28, "unknown"), (39, "follower-behind")])
+def test_a_late_follower_never_passes_on_a_busy_host(caught_up_s, expected):
+    scene = Scene().fault("kill", "c", 4, 10).send(5, WITHOUT_C).send(caught_up_s, C_CATCHES_UP)
+    assert outcome(recovery(on_busy_host(scene).history())) == expected
+
+
+def test_elections_that_repeat_while_a_node_is_down_are_counted_in_a_warning():
+    (warning,) = recovery(Scene().repeat(5, 35, ELECTION).fault("kill", "a", 3, 38).history()).warnings
+    assert warning.startswith("elections repeated while a was down: 30 in 35.0 s")
+
+
 def test_many_elections_after_a_fault_get_a_warning():
     (warning,) = recovery(Scene().repeat(5, 15, ELECTION).fault("kill", "a", 3, 4).history()).warnings
     assert "lost their terms before all nodes accepted one" in warning

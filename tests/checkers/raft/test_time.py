@@ -61,10 +61,10 @@ def test_a_bound_is_extended_by_lag_but_at_most_doubled_and_beyond_that_nobody_c
 
     assert met(100, 0) is Met.IN_TIME
     assert met(101, 0) is Met.LATE
-    assert met(150, 50) is Met.IN_TIME
+    assert met(150, 50) is Met.WITHIN_LAG
     assert met(151, 50) is Met.LATE
-    assert met(200, 150) is Met.IN_TIME
-    assert met(200, 100) is Met.IN_TIME
+    assert met(200, 150) is Met.WITHIN_LAG
+    assert met(200, 100) is Met.WITHIN_LAG
     assert met(201, 100) is Met.LATE
     assert met(201, 101) is Met.HOST_TOO_SLOW
     assert met(230, 150) is Met.HOST_TOO_SLOW
@@ -174,7 +174,16 @@ def test_a_host_that_stood_still_makes_recovery_unknown_alone() -> None:
     assert recovery(gap).evidence["host_too_slow"] is False  # the host is not all that is amiss
     assert recovery(ran([2 * S], end_ms=20 * S)).evidence["host_too_slow"] is False
     extended = ran([2 * S, 35 * S], cut, end_ms=60 * S, lag=[(30 * S * MS, 15 * S * MS)])
-    assert recovery(extended).valid is Validity.YES
+    assert recovery(extended).summary.startswith("host too slow: 25.0 s without a leader")
+
+
+def test_a_follower_that_is_late_by_less_than_the_hosts_lag_gets_a_warning() -> None:
+    lag = [(5400 * MS, 300 * MS)]
+    late = recovery(ran([5 * S], end_ms=20 * S, follow_ms=700, lag=lag))
+    assert late.valid is Validity.YES
+    assert late.warnings[0].endswith("index 1 reached n2 after 700 ms (and 1 more)")
+    assert not recovery(ran([5 * S], end_ms=20 * S, follow_ms=400, lag=lag)).warnings
+    assert recovery(ran([5 * S], end_ms=20 * S, follow_ms=900, lag=lag)).valid is Validity.NO
 
 
 def test_in_calm_followers_soon_apply_what_the_leader_did() -> None:
@@ -353,7 +362,7 @@ def test_a_stop_without_an_observation_in_time_is_unknown() -> None:
 
 def test_lag_excuses_workers_only_so_far() -> None:
     late = [(34 * S, 45 * S)]
-    assert workers(watched(late, STOP, lag=[(20 * S * MS, 5 * S * MS)])).valid is Validity.YES
+    assert workers(watched(late, STOP, lag=[(20 * S * MS, 5 * S * MS)])).valid is Validity.UNKNOWN
 
 
 # Coverage
