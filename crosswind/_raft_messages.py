@@ -10,8 +10,13 @@ from typing import Any, ClassVar
 
 import msgspec
 
-# In a run's directory. Its lines may have any order.
+# In a run's directory. Its lines may have any order, except that each OrderedReply follows the earlier ones.
 MESSAGES_FILE = "nodes/raft.jsonl"
+# The remedy wherever the order of replies cannot be trusted.
+NAME_REQUEST_ID = (
+    'name the id that a reply shares with its request: return it from `decode` as "request_id", or write'
+    ' Raft(…, fields={"YOUR_FIELD": "request_id"})'
+)
 
 
 class _Record(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -130,6 +135,27 @@ class Message(_Record, frozen=True, tag=True):
     receiver_boot: int = 0
 
 
+class OrderedReply(_Record, frozen=True, tag=True):
+    """Says that only the user's `in_order` has paired a reply. It may answer any earlier request of its round.
+
+    round:       counts the periods in which requests waited on a stream without a break
+    new_calls:   the requests that have joined the round since its last reply. None stands for one that is not Raft's
+    call:        the request with which the reply was paired
+    is_vote:     whether the reply answers a request for a vote or a pre-vote; None if it does not tell
+    is_other:    whether it has none of the fields of Raft's replies
+    match_index: the index that the reply names, even if that is not within the request with which it was paired
+    """
+
+    round: int
+    new_calls: tuple[int | None, ...] = ()
+    call: int | None = None
+    is_vote: bool | None = None
+    is_other: bool = False
+    match_index: int | None = None
+    connection: int = 0
+    time_ns: int = 0
+
+
 class Gap(_Record, frozen=True, tag=True):
     """From `time_ns` on, nodes may have received messages that the recording lacks. A node is "" if it is not known."""
 
@@ -168,7 +194,7 @@ class End(_Record, frozen=True, tag=True):
     time_ns: int
 
 
-Line = Message | Gap | Setup | End
+Line = Message | OrderedReply | Gap | Setup | End
 
 _ENCODER = msgspec.json.Encoder()
 _DECODER: msgspec.json.Decoder[Line] = msgspec.json.Decoder(Line)

@@ -35,8 +35,10 @@ class Raft:
     translate:     gets a call's name and its fields, and returns the paper's fields: a dict, a list of these, or None.
                    Several functions in a list apply in turn
     operation:     gets an entry's fields, and returns the Client's method and its arguments, or None
-    decode:        for another format: reads one message, and returns its fields, or None if it is not Raft's
-    in_order:      whether each request on a stream gets one reply, in the order of the requests
+    decode:        for another format: reads one message, and returns its fields, or None if it is not Raft's.
+                   The field "call" may name the paper's call, and "request_id" pairs a reply with its request
+    in_order:      whether each request on a stream gets one reply, in the order of the requests.
+                   A violation that depends on this claim is undecided
     duplex:        whether both ends of a connection send requests, so that a reply is known only by its fields
     port:          the name of the only port that carries Raft. By default all traffic between nodes is read
     voters:        the nodes that vote, if there are others, such as learners

@@ -4,80 +4,54 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections import defaultdict, deque
-from typing import NamedTuple
+from collections import defaultdict
+from typing import NoReturn
 
 from msgspec.structs import replace
 
-from crosswind._raft_messages import AppendEntries, AppendEntriesReply, Body, InstallSnapshot, Request
+from crosswind._raft_messages import (
+    NAME_REQUEST_ID,
+    AppendEntries,
+    AppendEntriesReply,
+    InstallSnapshot,
+    OrderedReply,
+    Request,
+    RequestVote,
+)
 from crosswind.clusters.wire.bodies import Bodies
 from crosswind.clusters.wire.decoders.call import BODY, Call, Unreadable
-from crosswind.clusters.wire.mapping import FieldMapping, Mapped, Unclear
+from crosswind.clusters.wire.mapping import FieldMapping, Unclear
+from crosswind.clusters.wire.pairing import Pairing, Read, Stream
 from crosswind.clusters.wire.remedy import Remedy, literal, without_replies
+from crosswind.clusters.wire.vocabulary import OUTCOMES, REQUEST_FIELDS
 
 _READ_BODY = f'read fields["{BODY}"] in Raft(translate=…)'
 
 
-class Read(NamedTuple):
-    """A message of Raft.
-
-    number:  is the same for a request and its reply; None if a reply's request is not known
-    request: what a reply answers, if that is known
-    is_judged: False if it belongs to another Raft group than the chosen one
-    """
-
-    kind: str
-    body: Body
-    number: int | None
-    mapped: Mapped
-    request: Body | None = None
-    is_judged: bool = True
-
-    @property
-    def signature(self) -> str | None:
-        """Return what the sender calls itself, if it does."""
-        values = self.mapped.values
-        return str(values["sender"]) if "sender" in values else None
-
-
-class _Stream:
-    """The requests on a stream that wait for a reply. None stands for a request that is not Raft's."""
-
-    def __init__(self, in_order: bool) -> None:
-        self._in_order = in_order
-        self._requests: deque[Read | None] = deque()
-        # Once two requests wait, nothing tells which of them a reply answers. They are then only counted.
-        self._unordered_count = 0
-
-    def add(self, request: Read | None) -> None:
-        self._requests.append(request)
-        if not self._in_order and len(self._requests) + self._unordered_count > 1:
-            self._unordered_count += len(self._requests)
-            self._requests.clear()
-
-    def answer(self) -> Read | None:
-        """Note a reply, and return its request if that is known."""
-        self._unordered_count = max(0, self._unordered_count - 1)
-        return self._requests.popleft() if self._requests else None
-
-
 class Conversation:
-    """The messages of one connection. `in_order` is that of `crosswind.Raft`."""
+    """The messages of one connection."""
 
-    def __init__(self, mapping: FieldMapping, bodies: Bodies, *, in_order: bool) -> None:
+    def __init__(self, mapping: FieldMapping, bodies: Bodies, pairing: Pairing) -> None:
         self._mapping = mapping
         self._bodies = bodies
-        self._in_order = in_order
-        self._streams: dict[int, _Stream] = defaultdict(lambda: _Stream(in_order))
+        self._pairing = pairing
+        self._streams: dict[int, Stream] = defaultdict(lambda: Stream(pairing))
         self._single_calls: dict[int, Read | None] = {}
         # The last single call of Raft that got a reply. HTTP's body may go on with further replies.
         self._answered_channel: int | None = None
         self._request_count = 0
+        self._requested_kinds: set[str] = set()
+
+    def note_dropped(self, is_reply: bool, call: Call) -> None:
+        """Note a message for which the user's `decode` has returned None."""
+        self._streams[call.channel].note_dropped(is_reply)
 
     def read(self, is_reply: bool, call: Call) -> Read | None:
         """Return the message in a call; None if it has none of Raft. Raises Unreadable for this call only."""
         if self._mapping.ignores(call.name):
             return None
+        if self._is_named_like_its_request(is_reply, call):
+            call = dataclasses.replace(call, kind=f"{call.kind}Reply")
         is_request_of_server = is_reply and call.kind and not call.kind.endswith("Reply")
         if call.is_one_way or is_request_of_server:
             return self._map(call)
@@ -93,6 +67,17 @@ class Conversation:
         self._answered_channel = call.channel
         reply = self._read_reply(call, request)
         return self._paired(reply, request) if reply else None
+
+    def _is_named_like_its_request(self, is_reply: bool, call: Call) -> bool:
+        """Return whether a reply has the kind of a request, as in a format that has one name for both directions."""
+        if call.is_one_way or call.kind not in REQUEST_FIELDS:
+            return False
+        if self._mapping.has_field(call, call.kind, *REQUEST_FIELDS[call.kind]):
+            return False
+        if is_reply and call.kind in self._requested_kinds:
+            return True
+        kind = f"{call.kind}Reply"
+        return kind in OUTCOMES and self._mapping.has_field(call, kind, OUTCOMES[kind])
 
     def _read_request(self, call: Call) -> Read | None:
         request = None
@@ -110,6 +95,7 @@ class Conversation:
             if message.body.term < 0:
                 return None  # No node has such a term. Some systems send it to see who is alive.
             request = message
+            self._requested_kinds.add(request.kind)
             return request
         finally:
             # A stream also counts a request that could not be read, or else later replies would be paired wrongly.
@@ -122,9 +108,11 @@ class Conversation:
             self._single_calls[channel] = request or earlier  # All pieces of a snapshot get one reply.
             return
         if channel in self._single_calls:  # A second request makes the call a stream.
-            self._streams[channel].add(self._single_calls.pop(channel))
+            first = self._single_calls.pop(channel)
+            first_id = self._mapping.request_id(call.name, first.mapped.fields) if first else None
+            self._streams[channel].add(first, first_id)
         if call.is_stream or channel in self._streams:
-            self._streams[channel].add(request)
+            self._streams[channel].add(request, self._mapping.request_id(call.name, call.fields))
         else:
             self._single_calls[channel] = request
 
@@ -187,22 +175,64 @@ class Conversation:
         return self._map(call, f"{request.kind}Reply", request)
 
     def _read_from_stream(self, call: Call) -> Read | None:
-        request = self._streams[call.channel].answer()
+        answer = self._streams[call.channel].answer(self._mapping.request_id(call.name, call.fields))
+        if answer is None:
+            return None
+        if answer.assumption:
+            self._check_assumption(call, answer.assumption, answer.request)
+        request = answer.request
         if request is None and BODY in call.metadata and call.problem and not call.is_error:
             raise Unreadable(f"in its reply, {call.problem}; {_READ_BODY}")
         reply = self._read_reply(call, request) if request else self._map(call)
         if reply is None:
             return None
+        if answer.is_surplus and self._pairing.in_order and not isinstance(reply.body, Request):
+            self._refute_order(f"{reply.kind} came when no request waited")
+
         if isinstance(reply.body, AppendEntriesReply):
             # A follower that names the index may also merge its replies, or send further ones.
-            if reply.body.match_index is not None and not self._in_order:
+            if reply.body.match_index is not None and not (self._pairing.in_order or answer.is_by_id):
                 return reply
             if request is None and reply.body.success:
-                raise Unclear(
-                    "a reply on a stream does not say which entries it acknowledges; write Raft(…, in_order=True)"
-                    " if each request gets one reply in order, or name its match_index in Raft(…, fields=…)"
-                )
+                self._refuse_unpaired_success()
         return self._paired(reply, request) if request else reply
+
+    def _check_assumption(self, call: Call, assumption: OrderedReply, request: Read | None) -> None:
+        """Note a reply that only `in_order` pairs, and compare what it tells of itself with that request."""
+        is_vote = self._mapping.is_vote_reply(call)
+        is_other = is_vote is None and not self._mapping.has_field(
+            call, "RequestVoteReply", "term", "vote_granted"
+        )
+        match_index = self._mapping.match_index(call)
+        self._pairing.note_assumption(
+            replace(assumption, is_vote=is_vote, is_other=is_other, match_index=match_index)
+        )
+        if is_vote is None or (request is None and not is_vote):
+            return
+        if is_vote != (request is not None and isinstance(request.body, RequestVote)):
+            answered = "a request for a vote" if is_vote else "a leader's request"
+            expected = request.kind if request else "another call"
+            self._refute_order(f"the reply to {answered} came in the place of that to {expected}")
+
+    def _refute_order(self, reason: str) -> NoReturn:
+        text = f"in_order=True does not hold, since {reason}; {NAME_REQUEST_ID}"
+        self._pairing.contradiction = self._pairing.contradiction or text
+        raise Unclear(text)
+
+    def _refuse_unpaired_success(self) -> NoReturn:
+        problem = "a reply on a stream does not say which entries it acknowledges"
+        if self._pairing.has_ids:
+            ignored = Remedy(fields=dict.fromkeys(self._mapping.paths_of("request_id")))
+            raise Unclear(
+                f"{problem}, and its request_id is not that of one waiting request; if that field means something"
+                f" else, write {ignored}"
+            )
+        if self._pairing.in_order:
+            self._refute_order("a reply to AppendEntries came in the place of that to another call")
+        raise Unclear(
+            f"{problem}; write Raft(…, in_order=True) if each request gets one reply in order, or name its"
+            f" match_index in Raft(…, fields=…), or {NAME_REQUEST_ID}"
+        )
 
     def _map(self, call: Call, kind: str | None = None, request: Read | None = None) -> Read | None:
         mapped = None if call.is_ignored else self._mapping.map(call, kind)
@@ -230,7 +260,7 @@ class DuplexConversation(Conversation):
     """The messages of a connection on which both ends send requests. No reply is paired with its request."""
 
     def __init__(self, mapping: FieldMapping, bodies: Bodies) -> None:
-        super().__init__(mapping, bodies, in_order=False)
+        super().__init__(mapping, bodies, Pairing(in_order=False))
         # {whether the server sent it: the terms of that end's AppendEntries}
         self._append_terms: dict[bool, set[int]] = {False: set(), True: set()}
 
@@ -238,6 +268,8 @@ class DuplexConversation(Conversation):
         """Return the message in a call. Here `is_reply` only tells that the server sent it."""
         if not call.is_stream or call.problem:
             return super().read(is_reply, call)
+        if self._is_named_like_its_request(is_reply, call):
+            call = dataclasses.replace(call, kind=f"{call.kind}Reply")
         message = None if self._mapping.ignores(call.name) else self._map(call)
         if message is None or not message.is_judged:
             return message

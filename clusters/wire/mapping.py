@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from types import NoneType
 from typing import Any, NamedTuple
+from weakref import WeakSet
 
 from crosswind.clusters.wire import vocabulary
 from crosswind.clusters.wire.decoders.call import QUERY, Call, Unreadable
@@ -25,6 +26,10 @@ _MAX_LISTED = 8
 _MIN_NUMBERS = 3
 # What -1 becomes in an unsigned field of 32 or 64 bits.
 _UNSIGNED_MINUS_ONE = (2**32 - 1, 2**64 - 1)
+_NAME_THE_CALL = (
+    'let `decode` or `translate` return it with a field "call", which is one of'
+    f" {', '.join(vocabulary.CALLS)}"
+)
 
 
 class Unclear(Unreadable):
@@ -84,6 +89,8 @@ class FieldMapping:
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
         self._plan = lru_cache(maxsize=1024)(self._make_plan)
+        self._checked_plans: WeakSet[Plan] = WeakSet()
+        self._named_paths = lru_cache(maxsize=1024)(self._find_named_paths)
         # The longest pattern comes first, so that it can make an exception to a shorter one.
         self._patterns = sorted((key for key in raft.calls if "*" in key), key=len, reverse=True)
         # {(the paper's call, the system's): {the paper's field: the system's}}
@@ -120,7 +127,11 @@ class FieldMapping:
                     name = f"{name} {flat[path]:.40}".strip()
         types = tuple(map(type, flat.values()))
         plan = self._plan(name, kind, paths, types, call.has_schema, call.is_translated)
-        return Mapped(plan, plan.read(flat), flat) if plan else None
+        if plan is None:
+            return None
+        if plan not in self._checked_plans:
+            self._check_plan(plan, flat)
+        return Mapped(plan, plan.read(flat), flat)
 
     def read(
         self, name: str, fields: Mapping[str, Any], *, has_schema: bool, kind: str | None = None
@@ -131,8 +142,30 @@ class FieldMapping:
 
     def has_field(self, call: Call, kind: str, *fields: str) -> bool:
         """Return whether a call has one of these fields of the paper."""
-        shape = {str(path): type(value) for path, value in _flatten(call.fields).items()}
-        return Names(self._raft, (call.name, kind), shape, is_translated=False).has(kind, *fields)
+        paths = tuple(_flatten(call.fields))
+        return any(self._named_paths(call.name, kind, ours, paths) for ours in fields)
+
+    def request_id(self, name: str, fields: Mapping[str, Any]) -> str | None:
+        """Return the id by which a reply may name its request, as a text; None if the message has none."""
+        value = self._value(name, fields, "AppendEntries", "request_id")
+        return None if value is None else str(value)
+
+    def match_index(self, reply: Call) -> int | None:
+        """Return the index that a reply names, before it is known which request the reply answers."""
+        return as_number(self._value(reply.name, reply.fields, "AppendEntriesReply", "match_index")) or None
+
+    def is_vote_reply(self, reply: Call) -> bool | None:
+        """Return whether a reply tells by itself that it answers a candidate, and not a leader; None if it does not."""
+        if reply.kind:
+            return "Vote" in reply.kind
+        flat = _flatten(reply.fields)
+        title = plain(" ".join(f"{flat[path]!s:.40}" for path in naming_fields(tuple(flat))))
+        if ("vote" in title) != ("append" in title):
+            return "vote" in title
+        has_grant = self.has_field(reply, "RequestVoteReply", "vote_granted") and any(
+            "grant" in plain(str(path)) for path in flat
+        )
+        return True if has_grant and not self.has_field(reply, "AppendEntriesReply", "success") else None
 
     def paths_of(self, ours: str) -> list[str]:
         """Return the system's fields that have been read as one of the paper's."""
@@ -155,9 +188,11 @@ class FieldMapping:
 
     def remedy_for_unknown_call(self) -> str:
         """Return what to write if `unknown_call` is Raft's."""
-        call = self.unknown_call or ""
+        call = self.unknown_call
+        if not call:
+            return f"if a message without a name is Raft's, {_NAME_THE_CALL}"
         return (
-            f"if {call or 'such a call'} is Raft's, say which it is, as in {Remedy(calls={call: 'RequestVote'})},"
+            f"if {call} is Raft's, say which it is, as in {Remedy(calls={call: 'RequestVote'})},"
             " or unpack it with Raft(translate=…)"
         )
 
@@ -183,6 +218,16 @@ class FieldMapping:
         if self._other_calls:
             lines.append(f"not Raft's: {', '.join(self._other_calls.values())}")
         return lines
+
+    def _find_named_paths(self, name: str, kind: str, ours: str, paths: tuple[str, ...]) -> list[str]:
+        shape = dict.fromkeys(map(str, paths), object)
+        return Names(self._raft, (name, kind), shape, is_translated=False).named(kind, ours)
+
+    def _value(self, name: str, fields: Mapping[str, Any], kind: str, ours: str) -> object:
+        """Return the value of the outermost field that has one of the paper's names, or None."""
+        flat = _flatten(fields)
+        paths = self._named_paths(name, kind, ours, tuple(flat))
+        return flat.get(min(paths, key=lambda path: path.count("."))) if paths else None
 
     def _has_term(self, query: Mapping[str, str]) -> bool:
         numbers = {name: value for name, value in query.items() if as_number(value) is not None}
@@ -234,12 +279,16 @@ class FieldMapping:
         # A nested message that is not set hides its fields.
         is_complete = has_schema and NoneType not in types
         vouched = frozenset(ours for ours in found if self._raft.fields.get(ours) == ours)
-        plan = Plan(kind, name, found, unread, frozenset(user_defined), vouched, is_complete)
+        return Plan(kind, name, found, unread, frozenset(user_defined), vouched, is_complete)
 
-        self._check_fields(plan, names.shape)
-        _check_no_receipt(plan, names.shape)
+    def _check_plan(self, plan: Plan, flat: Mapping[str, Any]) -> None:
+        """Raise Unclear unless a plan can be used. The values of its first message guide what is proposed."""
+        claimed = {path for paths in plan.paths.values() for path in paths}
+        shape = {path: type(value) for path, value in flat.items() if path in claimed or path in plan.unread}
+        self._check_fields(plan, shape, flat)
+        _check_no_receipt(plan, shape)
         self._note_use(plan, shape)
-        return plan
+        self._checked_plans.add(plan)
 
     def _note_other_call(self, name: str, shape: Shape) -> None:
         if len(self._other_calls) < _MAX_LISTED:
@@ -262,13 +311,13 @@ class FieldMapping:
                 path: shape[path] for path in plan.unread if shape[path] is not NoneType
             }
 
-    def _check_fields(self, plan: Plan, shape: Shape) -> None:
+    def _check_fields(self, plan: Plan, shape: Shape, flat: Mapping[str, Any]) -> None:
         """Raise Unclear if a field has two sources, or if one that cannot be zero has none."""
         shown = _show(plan.name or plan.kind, shape)
         earlier_paths = self._used.get((plan.kind, plan.name), {})
         for ours, paths in plan.paths.items():
             if len(paths) > 1 and FIELDS[plan.kind][ours].type is not object:
-                remedy = Remedy(fields={f"{plan.kind}.{vocabulary.closest(ours, paths)}": ours})
+                remedy = Remedy(fields={f"{plan.kind}.{_likeliest(ours, paths, flat)}": ours})
                 self._ambiguities[plan.kind] = (
                     f"in {shown}, both {paths[0]} and {paths[1]} may be {ours}; name the right one, as in {remedy}"
                 )
@@ -281,7 +330,7 @@ class FieldMapping:
             # The first pre-vote may have the term 0, and leave it out.
             may_be_zero = not numbers and (plan.kind == "PreVote" or "is_pre_vote" in plan.paths)
             if is_needed and not paths and not may_be_zero:
-                example = vocabulary.closest(ours, numbers or ["YOUR_FIELD"])
+                example = _likeliest(ours, numbers or ["YOUR_FIELD"], flat)
                 # A system has one word for a term in all its calls, but its other words may differ in meaning.
                 key = example.rpartition(".")[2] if ours == "term" else f"{plan.kind}.{example}"
                 raise Unclear(
@@ -296,12 +345,22 @@ def _recognise(name: str, names: Names) -> str | None:
         return None
     if kind := recognise(name, names):
         return kind
+    if not name:
+        # A line for `calls` would apply to all messages without a name, and so to those of other kinds too.
+        raise Unclear(
+            f"it is unclear which call {_show(name, names.shape)} is; {_NAME_THE_CALL}, or None if it is not Raft's"
+        )
     likely_kind = "AppendEntries" if list in names.shape.values() else None
     raise Unclear(
         f"it is unclear which call {_show(name, names.shape)} is; say so, as in {Remedy(calls={name: likely_kind})},"
         f" with None if it is not Raft's, or else one of {', '.join(vocabulary.CALLS)}; if it carries several of these,"
         " tell them apart with Raft(translate=…)"
     )
+
+
+def _likeliest(ours: str, paths: Sequence[str], flat: Mapping[str, Any]) -> str:
+    """Return the field to propose as the paper's. One that the message sets comes before one with a likelier name."""
+    return vocabulary.closest(ours, [path for path in paths if flat.get(path)] or paths)
 
 
 def _check_no_receipt(plan: Plan, shape: Shape) -> None:

@@ -30,7 +30,7 @@ class Names:
         self.shape = {path: shape[path] for path in self.meanings}
 
     def has(self, kind: str, *fields: str) -> bool:
-        return any(self._named(kind, ours) for ours in fields)
+        return any(self.named(kind, ours) for ours in fields)
 
     def mention(self, word: str) -> bool:
         return any(word in meaning for meaning in self.meanings.values())
@@ -38,7 +38,7 @@ class Names:
     def find(self, kind: str, ours: str) -> list[str]:
         """Return the outermost fields that may be the paper's field `ours`. What the user says comes first."""
         expected = FIELDS[kind][ours].type
-        matches = self._named(kind, ours)
+        matches = self.named(kind, ours)
         if expected is not object:
             matches = [path for path in matches if issubclass(self.shape[path], _CONVERTIBLE[expected])]
             if self._is_translated and ours in self.shape:
@@ -63,7 +63,7 @@ class Names:
         keys = [key for key, meaning in self._corrections.items() if meaning == ours]
         return ours == OUTCOMES.get(kind) and any(key.startswith(f"{kind}.") for key in keys)
 
-    def _named(self, kind: str, ours: str) -> list[str]:
+    def named(self, kind: str, ours: str) -> list[str]:
         aliases = FIELDS[kind][ours].aliases
         return [path for path, meaning in self.meanings.items() if re.fullmatch(aliases, meaning)]
 

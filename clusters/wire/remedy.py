@@ -37,15 +37,21 @@ class Remedy:
         return cls(fields, calls, computed)
 
     def __str__(self) -> str:
+        calls = dict(self.calls)
+        computed = dict(self.computed)
+        if calls.get(""):
+            # All messages without a name would get that kind. Only the user knows what tells this one apart.
+            computed[PLACEHOLDER] = {"call": literal(calls.pop(""))}
+
         arguments = ["…"]
-        for argument, corrections in (("fields", self.fields), ("calls", self.calls)):
+        for argument, corrections in (("fields", self.fields), ("calls", calls)):
             if corrections:
                 literals = {theirs: literal(ours) for theirs, ours in corrections.items()}
                 arguments.append(f"{argument}={_dict_of(literals)}")
-        if self.computed:
+        if computed:
             branches = [
                 f"fields | {_dict_of(expressions)} if {condition} else"
-                for condition, expressions in self.computed.items()
+                for condition, expressions in computed.items()
             ]
             function = f"lambda call, fields: {' '.join(branches)} fields"
             arguments.append(

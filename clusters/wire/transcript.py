@@ -8,20 +8,23 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import islice
 
+from msgspec import structs
+
 from crosswind._raft_messages import AppendEntries, End, Gap, Line, Message, Setup
 from crosswind.clusters.machine import capture
 from crosswind.clusters.wire.bodies import Bodies
 from crosswind.clusters.wire.confirmation import misfits
 from crosswind.clusters.wire.confirmation.links import Links
 from crosswind.clusters.wire.confirmation.samples import Samples
-from crosswind.clusters.wire.conversation import Conversation, DuplexConversation, Read
+from crosswind.clusters.wire.conversation import Conversation, DuplexConversation
 from crosswind.clusters.wire.declaration import Declaration
 from crosswind.clusters.wire.decoders.call import Call, Decoder, UnknownFormat, Unreadable
 from crosswind.clusters.wire.interception import Interception
 from crosswind.clusters.wire.mapping import FieldMapping, Unclear
+from crosswind.clusters.wire.pairing import Pairing, Read
 from crosswind.clusters.wire.participants import Boots, Signatures, Voters
 from crosswind.clusters.wire.shared_ports import SharedPorts, UnknownConnection
-from crosswind.clusters.wire.translation import Library, translated
+from crosswind.clusters.wire.translation import Library, translated, translated_after_decode
 
 # One gap is enough to make a recording incomplete. More only help to find the cause.
 _MAX_GAPS = 100
@@ -95,6 +98,7 @@ class Transcript:
         self.last_dialed_ns: dict[tuple[str, str], int] = {}
         self.interception: Interception | None = None
         self._bodies = Bodies(declaration.raft, self.mapping)
+        self._pairing = Pairing(in_order=declaration.raft.in_order)
         self._connections: dict[int, _Connection] = {}
         self._samples = Samples()
         self._links = Links(declaration)
@@ -146,7 +150,11 @@ class Transcript:
 
     def misfit(self) -> str | None:
         """Return why the messages so far contradict the mapping, with a remedy."""
-        return self._links.misfit() or misfits.describe_misfits(self._samples, self._declaration.raft)
+        return (
+            self._pairing.contradiction
+            or self._links.misfit()
+            or misfits.describe_misfits(self._samples, self._declaration.raft)
+        )
 
     def is_confirmed(self) -> bool:
         """Return whether the messages have shown how entries are replicated, and fit the mapping."""
@@ -187,6 +195,7 @@ class Transcript:
             tells_operations=bool(self._declaration.raft.operation) and not self._bodies.operation_error,
             mapping=(
                 *self.mapping.describe(),
+                *self._pairing.describe(),
                 *self.shared_ports.describe(),
                 *self.voters.describe(),
                 *self._links.describe(),
@@ -224,10 +233,9 @@ class Transcript:
                 self.last_dialed_ns[self.names[caller], server] = time_ns
 
     def _new_conversation(self) -> Conversation:
-        raft = self._declaration.raft
-        if raft.duplex:
+        if self._declaration.raft.duplex:
             return DuplexConversation(self.mapping, self._bodies)
-        return Conversation(self.mapping, self._bodies, in_order=raft.in_order)
+        return Conversation(self.mapping, self._bodies, self._pairing)
 
     def _decode(self, connection: _Connection, is_reply: bool, time_ns: int, data: bytes) -> None:
         if is_reply:
@@ -241,6 +249,9 @@ class Transcript:
         self.byte_count += len(data)
         try:
             for call in connection.decoder.feed(is_reply, data):
+                if call.is_dropped:
+                    connection.conversation.note_dropped(is_reply, call)
+                    continue
                 self.call_count += 1
                 if call.prefix:
                     self.shared_ports.note_raft(connection.number, connection.port, call.prefix)
@@ -251,6 +262,9 @@ class Transcript:
         except Unreadable as error:
             connection.decoder = None
             self._note_unreadable(connection, time_ns, error)
+
+        for assumption in self._pairing.take_assumptions():
+            self._write(structs.replace(assumption, connection=connection.number, time_ns=time_ns))
 
         if self.interception and len(direction.waiting) > earlier_count:
             reads = [read for _, _, read in islice(direction.waiting, earlier_count, None)]
@@ -272,11 +286,12 @@ class Transcript:
 
     def _translate(self, connection: _Connection, is_reply: bool, time_ns: int, call: Call) -> list[Call]:
         functions = self._declaration.translations
+        translate = translated_after_decode if self._declaration.raft.decode else translated
         lacks_definition = bool(call.problem) and not call.metadata
         if self.mapping.ignores(call.name):
             return [call]
         try:
-            if calls := [call] if lacks_definition else translated(functions, is_reply, call):
+            if calls := [call] if lacks_definition else translate(functions, is_reply, call):
                 return [message for each in calls for message in self._library.translated(is_reply, each)]
         except Unreadable as error:
             self._note_unreadable(connection, time_ns, error)

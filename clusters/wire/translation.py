@@ -29,6 +29,21 @@ def translated(functions: Sequence[Translate], is_reply: bool, call: Call) -> li
     return calls
 
 
+def translated_after_decode(functions: Sequence[Translate], is_reply: bool, call: Call) -> list[Call]:
+    """Return the messages in what the user's `decode` has returned, which may name its kind like a translation.
+
+    Any other text in that field is the format's own, since `decode` often passes a message on as it is.
+    """
+    kind = call.fields.get(_KIND)
+    if kind not in CALLS:
+        return translated(functions, is_reply, call)
+    messages = translated(functions, is_reply, replace(call, kind=kind))
+    return [
+        replace(message, fields={name: value for name, value in message.fields.items() if name != _KIND})
+        for message in messages
+    ]
+
+
 class Library:
     """Applies the dialect of etcd-io/raft and raft-rs, unless a system's first message of Raft is in another."""
 

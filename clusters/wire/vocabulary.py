@@ -36,17 +36,19 @@ _PRE_VOTE = Field(bool, "(is)?prevote", False)
 _COMMIT = Field(int, "(leader)?commit(ted)?(index)?")
 _REPLIER = Field(object, "(voter|follower|sender|from|src)(id|name|addr|address)?", False)
 _GROUP = Field(object, "(raft)?(group|shard|region|partition)(id)?", False)
+_REQUEST_ID = Field(object, "requestid", False)
 _REQUEST = {
     "term": TERM,
     "sender": Field(object, "(leader|candidate|sender|from|src|node)(id|name|addr|address)?|id|addr", False),
     "group": _GROUP,
+    "request_id": _REQUEST_ID,
 }
 _VOTE = _REQUEST | {
     "last_log_index": Field(int, "last(log|entry)?index"),
     "last_log_term": Field(int, "last(log|entry)?term"),
     "is_pre_vote": _PRE_VOTE,
 }
-_REPLY = {"term": _REPLY_TERM, "sender": _REPLIER, "group": _GROUP}
+_REPLY = {"term": _REPLY_TERM, "sender": _REPLIER, "group": _GROUP, "request_id": _REQUEST_ID}
 _VOTE_REPLY = _REPLY | {
     "vote_granted": Field(bool, f"(is)?(pre)?(vote)?grant(ed)?|voted?|{_SUCCESS.aliases}"),
     "is_pre_vote": _PRE_VOTE,
@@ -81,6 +83,7 @@ FIELDS: dict[str, dict[str, Field]] = {
     "InstallSnapshotReply": {
         "term": _REPLY_TERM,
         "group": _GROUP,
+        "request_id": _REQUEST_ID,
         "success": _SUCCESS._replace(is_required=False),
     },
     "Entry": {
@@ -94,6 +97,13 @@ FIELDS: dict[str, dict[str, Field]] = {
     },
 }
 CALLS = tuple(kind for kind in FIELDS if kind != "Entry")
+# {a request: the fields that no reply to it needs}
+REQUEST_FIELDS = {
+    "RequestVote": ("last_log_index", "last_log_term"),
+    "PreVote": ("last_log_index", "last_log_term"),
+    "AppendEntries": ("leader_commit", "entries"),
+    "InstallSnapshot": ("last_included_index", "last_included_term"),
+}
 # {a reply: its field that says yes or no}
 OUTCOMES = {
     "RequestVoteReply": "vote_granted",

@@ -52,7 +52,7 @@ class Timeline(NamedTuple):
             return cls(list(_signs_in_events(history)), end_ns)
         if recording.setup.misfit:
             return cls([], 0)
-        return cls(list(_signs_in_messages(recording)), min(end_ns, recording.whole_until_ns))
+        return cls(list(_signs_in_messages(recording.possible)), min(end_ns, recording.whole_until_ns))
 
     def between(self, start_ns: int, end_ns: int) -> Sequence[Sign]:
         time_of = attrgetter("time_ns")

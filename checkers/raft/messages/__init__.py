@@ -5,6 +5,7 @@ a message was seen after its sender wrote it, and before its receiver read it. S
 it is seen, and may never arrive. Only a reply has a lower bound: it was decided after its request was seen.
 
     recording.py   the stored messages in order of time, each reply with its request
+    order.py       the two readings of replies that only the user's `in_order` has paired
     numbering.py   how the system counts its entries
     reigns.py      what each leader showed of its log, and what it called committed
     roles.py       which role and term each node showed, for charts

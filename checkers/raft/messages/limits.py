@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from crosswind._raft_messages import AppendEntriesReply
+from crosswind._raft_messages import NAME_REQUEST_ID, AppendEntriesReply
 from crosswind.checkers.raft.messages.commits import ambiguous_report
 from crosswind.checkers.raft.messages.conditions import Conditions
 from crosswind.checkers.raft.messages.logs import index_offset
@@ -66,6 +66,16 @@ def unseen_field_of(anomaly: Anomaly, recording: Recording) -> Limit | None:
         f"no message had {' or '.join(unseen)}",
         "if your messages leave that out when it is zero, or lack it, which would be the bug, write"
         f" Raft(…, fields={json.dumps({field: field for field in unseen})}); otherwise map your name for it",
+    )
+
+
+def of_order(anomaly: Anomaly) -> Limit:
+    """Return a limit in place of an anomaly that another order of the replies would explain."""
+    return Limit(
+        f"the rule {anomaly.kind} was broken",
+        (anomaly.kind,),
+        f"that depends on in_order=True, which the messages cannot prove (if it holds, {anomaly.message})",
+        NAME_REQUEST_ID,
     )
 
 

@@ -21,12 +21,14 @@ from crosswind._raft_messages import (
     InstallSnapshotReply,
     Line,
     Message,
+    OrderedReply,
     RequestVote,
     RequestVoteReply,
     Setup,
     decode_line,
 )
 from crosswind.checkers.raft.messages.numbering import Numbering, with_distinct_start
+from crosswind.checkers.raft.messages.order import Readings
 from crosswind.checkers.raft.messages.reigns import Reigns
 from crosswind.checkers.raft.messages.roles import Sign, signs_by_node
 
@@ -62,6 +64,20 @@ class Recording:
     @cached_property
     def _lines(self) -> list[Line]:
         return list(self._read())
+
+    @cached_property
+    def _readings(self) -> Readings | None:
+        return Readings(self._lines) if any(isinstance(line, OrderedReply) for line in self._lines) else None
+
+    @cached_property
+    def proven(self) -> Recording:
+        """Return the recording with only the replies that hold even if `in_order` is wrong (see order.py)."""
+        return _Proven(self._readings.proven, self) if self._readings else self
+
+    @cached_property
+    def possible(self) -> Recording:
+        """Return the recording with each acceptance that may have been given if `in_order` is wrong."""
+        return Recording(self._readings.possible) if self._readings else self
 
     @cached_property
     def setup(self) -> Setup:
@@ -107,6 +123,15 @@ class Recording:
         return [pair for pair in self.messages if isinstance(pair[0].body, (RequestVote, RequestVoteReply))]
 
     @cached_property
+    def candidacies(self) -> dict[tuple[str, int], Message]:
+        """Return {(candidate, term): its first request for a vote}."""
+        return {
+            (message.sender, message.body.term): message
+            for message, _ in reversed(self.ballots)
+            if isinstance(message.body, RequestVote)
+        }
+
+    @cached_property
     def best_claims(self) -> dict[tuple[str, int], Message]:
         """Return {(candidate, term): its first request for a vote with the most up-to-date log that it claimed}."""
         claims: dict[tuple[str, int], Message] = {}
@@ -132,6 +157,18 @@ class Recording:
     @cached_property
     def signs(self) -> dict[str, list[Sign]]:
         return signs_by_node(self.messages)
+
+
+class _Proven(Recording):
+    """The proven reading of a recording. What it leaves out is still possible."""
+
+    def __init__(self, read: Callable[[], Iterable[Line]], whole: Recording) -> None:
+        super().__init__(read)
+        self._whole = whole
+
+    @cached_property
+    def possible(self) -> Recording:
+        return self._whole.possible
 
 
 def is_accepted(reply: Message) -> bool:

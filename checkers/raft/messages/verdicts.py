@@ -73,6 +73,12 @@ RULES = {
         "no node went back on a term or an acknowledged entry in {messages}",
     ),
 }
+# These rules blame a node for replies that it did not get. All others blame it for what it sent.
+_COUNTING_RULES = (
+    elections.leader_is_elected,
+    commits.commit_needs_majority,
+    promises.candidate_invents_no_entry,
+)
 # Its rules need the clients' history, and are in `LogOfWrites`.
 _OF_WRITES = _Checker(
     (),
@@ -111,17 +117,9 @@ def by_messages(name: str, history: History) -> Verdict:
     undecided += limits.of_format(name, recording)
     anomalies = []
     for rule in checker.rules:
-        proven = []
-        for anomaly in rule(recording, conditions):
-            limit = limits.unseen_field_of(anomaly, recording)
-            if limit is None:
-                proven.append(anomaly)
-            elif limit not in undecided:
-                undecided.append(limit)
-            # A broken node may break a rule with every message, and only the first violations tell anything.
-            if len(proven) == ANOMALIES_NAMED:
-                break
+        proven, doubts = _apply(rule, recording, conditions)
         anomalies += proven
+        undecided += [limit for limit in doubts if limit not in undecided]
     if conditions.erasures and name in _ERASED_PROMISES:
         faults = listed(sorted({fault.nemesis for fault in conditions.erasures}))
         summary += f"; {_ERASED_PROMISES[name]} across {faults}, which may erase a node's files"
@@ -145,6 +143,27 @@ def by_messages(name: str, history: History) -> Verdict:
         warnings=warnings,
     )
     return _with_limits(verdict, undecided)
+
+
+def _apply(
+    rule: Rule, recording: Recording, conditions: Conditions
+) -> tuple[list[Anomaly], list[limits.Limit]]:
+    """Return a rule's first violations, and a limit in place of those that the messages do not prove."""
+    reading = recording.possible if rule in _COUNTING_RULES else recording.proven
+    proven = []
+    doubts = []
+    for anomaly in rule(reading, conditions):
+        limit = limits.unseen_field_of(anomaly, recording)
+        if limit is None:
+            proven.append(anomaly)
+        elif limit not in doubts:
+            doubts.append(limit)
+        # A broken node may break a rule with every message, and only the first violations tell anything.
+        if len(proven) == ANOMALIES_NAMED:
+            break
+    if not proven and reading is not recording:
+        doubts += map(limits.of_order, islice(rule(recording, conditions), 1))
+    return proven, doubts
 
 
 def by_all_sources(name: str, event_checker: Callable[[History], Verdict], history: History) -> Verdict:
@@ -178,9 +197,12 @@ def mapping_of(verdicts: Iterable[Verdict]) -> list[str]:
 
 
 def _committed_log(history: History, recording: Recording, conditions: Conditions) -> Verdict:
-    log = LogOfWrites(history, recording, conditions)
+    log = LogOfWrites(history, recording.possible, conditions)
     figures = {"writes": count(len(log.acknowledged), "acknowledged write")}
     summary, undecided = _as_far_as_decided(_OF_WRITES, figures, conditions)
+    anomalies = _in_order(log.anomalies())
+    if not anomalies and recording.possible is not recording:
+        undecided += map(limits.of_order, islice(LogOfWrites(history, recording, conditions).anomalies(), 1))
     vacuous = _why_vacuous(COMMITTED_LOG, recording, conditions)
     operations = (sent.entry.operation for sent in reversed(recording.reigns.sent.values()))
     example = next(filter(None, operations), None)
@@ -192,7 +214,7 @@ def _committed_log(history: History, recording: Recording, conditions: Condition
     verdict = conclude(
         COMMITTED_LOG,
         summary,
-        anomalies=_in_order(log.anomalies()),
+        anomalies=anomalies,
         unknown=_gaps(recording) + ([] if vacuous else unmatched),
         vacuous=vacuous or ([] if log.acknowledged else ["no write was acknowledged"]),
         evidence={"acknowledged": len(log.acknowledged), "committed": len(recording.reigns.committed)},

@@ -8,6 +8,7 @@ those too: a required field has never occurred, or another reading of the same b
     pre_votes.py  finds pre-votes that are read as votes
     outcomes.py   finds replies whose yes or no is misread, with contradictions.py
     positions.py  finds indices, terms and entries that are misread
+    zeros.py      finds fields that are read, although the system never sets them
     misfits.py    asks all of these, and writes the message
     links.py      finds several groups by who talks to whom, for which it needs no samples
 """

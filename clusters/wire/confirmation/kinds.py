@@ -16,13 +16,7 @@ from crosswind.clusters.wire.confirmation.samples import (
     varies_on_a_link,
 )
 from crosswind.clusters.wire.remedy import PLACEHOLDER, Remedy
-from crosswind.clusters.wire.vocabulary import ENVELOPE
-
-# {a request: the fields that no reply to it needs}
-_REQUEST_FIELDS = {
-    "RequestVote": ("last_log_index", "last_log_term"),
-    "AppendEntries": ("leader_commit", "entries"),
-}
+from crosswind.clusters.wire.vocabulary import ENVELOPE, REQUEST_FIELDS
 
 
 def unread_election(samples: Samples) -> Iterator[Misfit]:
@@ -60,7 +54,8 @@ def unread_groups(samples: Samples) -> Iterator[Misfit]:
 
 def replies_read_as_requests(samples: Samples) -> Iterator[Misfit]:
     """Find calls such as "append_nack", which lack a request's fields and only ever come in return for a request."""
-    for kind, fields in _REQUEST_FIELDS.items():
+    for kind in ("RequestVote", "AppendEntries"):
+        fields = REQUEST_FIELDS[kind]
         by_name: dict[str, list[Sample]] = defaultdict(list)
         for sample in samples.of_kind(kind):
             by_name[re.sub(r"\d", "", sample.plan.name)].append(sample)  # A path may have a node's number.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from crosswind.clusters.wire.confirmation import kinds, outcomes, positions, pre_votes
+from crosswind.clusters.wire.confirmation import kinds, outcomes, positions, pre_votes, zeros
 from crosswind.clusters.wire.confirmation.samples import Samples, has_occurred
 from crosswind.clusters.wire.remedy import Remedy
 from crosswind.system.raft import Raft
@@ -20,6 +20,7 @@ _STAGES = (
         positions.unread_claims,
         positions.swapped_fields,
     ),
+    (zeros.unused_fields,),
     (pre_votes.unmarked_requests, pre_votes.unmarked_replies),
 )
 

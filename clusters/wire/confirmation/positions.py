@@ -10,6 +10,7 @@ from crosswind.clusters.wire.confirmation.samples import (
     Sample,
     Samples,
     has_occurred,
+    numbers_in,
     selects,
     show,
     unread_paths,
@@ -51,7 +52,7 @@ def unread_positions(samples: Samples) -> Iterator[Misfit]:
     requests = samples.of_kind("AppendEntries")
     appends = _appends(requests)
     batch_count = len({(body.prev_log_index, body.entries) for body in appends if body.entries})
-    numbers = [path for path in _unread_numbers(requests) if len(set(_values(path, requests))) > 1]
+    numbers = [path for path in _unread_numbers(requests) if len(set(numbers_in(path, requests))) > 1]
     missing = [field for field in APPEND_FIELDS if not has_occurred(field, samples.of_kind(*OF_LEADERS))]
 
     # A schema may have the paper's field, although the system uses another.
@@ -77,7 +78,7 @@ def unread_claims(samples: Samples) -> Iterator[Misfit]:
     first_requests = [request for request in requests if request.term == requests[0].term]
     candidates = []
     for path in numbers:
-        first_value = max(_values(path, first_requests))
+        first_value = max(numbers_in(path, first_requests))
         # A log may begin with a placeholder at 1. But so do a version and a node's number, which then never change.
         if first_value <= 0 or (first_value == 1 and varies_on_a_link(path, requests)):
             candidates.append(path)
@@ -123,7 +124,9 @@ def _propose(missing: Sequence[str], numbers: Sequence[str], requests: Sequence[
             path for path in remaining if not field.endswith("term") or _may_be_term(path, requests)
         ]
         if candidates:
-            path = closest(field, candidates)
+            # A number that changes comes before one that only has a likelier name.
+            varying = [path for path in candidates if len(set(numbers_in(path, requests))) > 1]
+            path = closest(field, varying or candidates)
             remaining.remove(path)
             remedies.append(Remedy(fields={f"{requests[0].plan.kind}.{path}": field}))
         elif field == "prev_log_index" and _has_moved_on(_appends(requests)):
@@ -148,12 +151,8 @@ def _is_complete(requests: Sequence[Sample]) -> bool:
 
 def _may_be_term(path: str, requests: Sequence[Sample]) -> bool:
     return all(
-        value <= request.term for value, request in zip(_values(path, requests), requests, strict=True)
+        value <= request.term for value, request in zip(numbers_in(path, requests), requests, strict=True)
     )
-
-
-def _values(path: str, requests: Sequence[Sample]) -> list[int]:
-    return [as_number(request.fields.get(path)) or 0 for request in requests]
 
 
 def _unread_numbers(requests: Sequence[Sample]) -> list[str]:

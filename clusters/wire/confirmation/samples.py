@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from crosswind._raft_messages import AppendEntries, Body, RequestVote, RequestVoteReply
-from crosswind.clusters.wire.conversation import Read
 from crosswind.clusters.wire.decoders.call import STATUS, Call
-from crosswind.clusters.wire.mapping import Plan, naming_fields
+from crosswind.clusters.wire.mapping import Plan, as_number, naming_fields
+from crosswind.clusters.wire.pairing import Read
 from crosswind.clusters.wire.remedy import Remedy, literal, lookup
 from crosswind.clusters.wire.translation import name_of
 from crosswind.clusters.wire.vocabulary import ENVELOPE
@@ -132,6 +132,11 @@ def has_occurred(field: str, samples: Sequence[Sample]) -> bool:
 
 def unread_paths(samples: Sequence[Sample]) -> list[str]:
     return list(dict.fromkeys(path for sample in samples for path in sample.plan.unread))
+
+
+def numbers_in(path: str, samples: Sequence[Sample]) -> list[int]:
+    """Return a field's number in each sample, or 0 where it has none."""
+    return [as_number(sample.fields.get(path)) or 0 for sample in samples]
 
 
 def varies_on_a_link(path: str, samples: Sequence[Sample]) -> bool:

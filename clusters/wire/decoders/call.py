@@ -48,6 +48,7 @@ class Call:
     metadata:   what HTTP tells besides the fields
     unparsed:   a message of gRPC whose definition is not known
     prefix:     the bytes with which the caller has chosen this protocol on a port that has several
+    is_dropped: whether the user's `decode` has returned None for it. It has no fields, and no place in the order
 
     The rest is set by the translation:
     is_translated: whether it has changed the fields
@@ -70,6 +71,7 @@ class Call:
     is_one_way: bool = False
     unparsed: bytes = b""
     prefix: bytes = b""
+    is_dropped: bool = False
 
 
 class Typed:

@@ -65,5 +65,7 @@ class ByFunction:
         for fields in self._inputs[is_reply].feed(data, self._decode):
             if isinstance(fields, Mapping):
                 yield Call("", 0, fields, is_stream=True, has_schema=False)
-            elif fields is not None:
+            elif fields is None:
+                yield Call("", 0, is_stream=True, is_dropped=True)
+            else:
                 raise Unreadable(f"`decode` returned a {type(fields).__name__}; expected a dict or None")

@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 import pytest
 
 from crosswind import ClusterError, Raft
-from crosswind._raft_messages import Setup
+from crosswind._raft_messages import InstallSnapshot, Setup
 from tests.checkers.raft.transcripts import verdicts_on
 from tests.checkers.raft.wiretap import first_alarm
 from tests.clusters.wire.remedies import follow
@@ -165,6 +165,21 @@ def with_snapshot(path, request, reply):
     return post(path, request, reply) + (snapshot if path == "/append" else [])
 
 
+def with_snapshot_in_shared_struct(path, request, reply):
+    fields = {"Term": 1, "Index": 0, "LogTerm": 0, "Snap": {"Index": 2, "Term": 1}}
+    snapshot = post("/snapshot", fields, {}) if request.get("leaderCommit") == 2 else []
+    return post(path, request, reply) + snapshot
+
+
+def moving(ours, theirs):
+    """Speak like a store that has a field with the paper's name, but sets another."""
+
+    def speak(path, request, reply):
+        return post(path, request | {ours: 0, theirs: request[ours]} if ours in request else request, reply)
+
+    return speak
+
+
 def fetching_snapshots(path, request, reply):
     snapshot = post("/snapshot", {}, {"term": 1, "lastIncludedIndex": 1, "lastIncludedTerm": 1})
     return post(path, request, reply), snapshot if path == "/append" else []
@@ -250,6 +265,9 @@ WITH_A_LINE = {
     "region": (Raft(), lambda path, request, reply: post(path, request | {"region": path}, reply), [1]),
     "fetched-snapshot": (Raft(), fetching_snapshots, [0]),
     "snapshot-with-other-names": (Raft(), with_snapshot, [0]),
+    "unused-commit": (Raft(), moving("leaderCommit", "stable"), [0]),
+    "unused-previous-term": (Raft(), moving("prevLogTerm", "base"), [0]),
+    "unused-term": (Raft(), moving("term", "epoch"), [0]),
     "entries": (Raft(), renaming(entries="suffix"), [0]),
     "pre-vote-by-flag": (Raft(), pre_voting({"dry": True}, {}), [0]),
     "pre-vote-by-number": (Raft(), pre_voting({"type": 1}, {"type": 2}), [0]),
@@ -271,6 +289,34 @@ def test_the_printed_line_gives_the_right_verdict(case):
         assert first_alarm(verdicts_on(run(raft, speak, is_rehearsal=False)).values()) is None
         raft = follow(raft, refusal_of(raft, speak), choice)
     check_verdicts(raft, speak)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{}, {"InstallSnapshot.Index": "last_included_index", "InstallSnapshot.LogTerm": "last_included_term"}],
+    ids=["proposed", "named-wrongly"],
+)
+def test_a_snapshots_position_is_read_from_the_fields_that_are_set(fields):
+    raft = Raft(fields=fields, calls={"/snapshot": "InstallSnapshot"})
+    for _ in range(1 if fields else 2):
+        raft = follow(raft, refusal_of(raft, with_snapshot_in_shared_struct))
+    check_verdicts(raft, with_snapshot_in_shared_struct)
+    assert InstallSnapshot(1, 2, 1) in run(raft, with_snapshot_in_shared_struct, is_rehearsal=True).bodies
+
+
+@pytest.mark.parametrize("field", ["lastLogIndex", "lastLogTerm"])
+def test_a_claim_that_is_always_zero_is_a_bug_unless_another_field_holds_it(field):
+    def with_the_bug(path, request, reply):
+        return post(path, request | {field: 0, "version": 1} if path == "/vote" else request, reply)
+
+    assert first_alarm(verdicts_on(run(Raft(), with_the_bug, is_rehearsal=False)).values()) is not None
+
+    speak = moving(field, "tip")
+    verdict = verdicts_on(run(Raft(), speak, is_rehearsal=False))["monotone"]
+    assert verdict.valid == "unknown"
+    check_verdicts(follow(Raft(), verdict.summary), speak)
+    insisting = Raft(fields={"last_log_index": "last_log_index", "last_log_term": "last_log_term"})
+    assert first_alarm(verdicts_on(run(insisting, speak, is_rehearsal=False)).values()) is not None
 
 
 def in_a_query(path, request, reply):
