@@ -34,6 +34,15 @@ _TYPES: dict[str | None, tuple[int | str, ...]] = {
 }
 _CALLS = {message_type: call for call, types in _TYPES.items() for message_type in types}
 _FIELDS = {"type", "to", "from", "term", "logterm", "index", "commit", "reject", "rejecthint"}
+_OTHER_FIELDS = {"entries", "snapshot", "context", "vote", "responses"}
+# {the paper's call: the fields that etcd-io/raft sets in it even if they are zero}
+_ALWAYS_SET: dict[str | None, set[str]] = {
+    "AppendEntries": {"index", "logterm", "commit"},
+    "RequestVote": {"index", "logterm"},
+    "PreVote": {"index", "logterm"},
+    "Heartbeat": {"commit"},
+    "InstallSnapshot": {"snapshot"},
+}
 # Enough for a body with a batch of envelopes, each of which wraps its message once more.
 _MAX_DEPTH = 4
 # A longer field of an envelope is data, and names no group.
@@ -121,7 +130,9 @@ def _as_message(value: object) -> Fields | None:
         return None
     if not isinstance(value, Mapping):
         return None
-    message = _with_zeros(_renamed(value))
+    message = _renamed(value)
+    if _leaves_out_zeros(message):
+        message = _with_zeros(message)
     if not (message.keys() >= _FIELDS and message["type"] in _CALLS and message["to"]):
         return None
     # A forwarded proposal has no term, and may even return to its sender.
@@ -129,14 +140,23 @@ def _as_message(value: object) -> Fields | None:
     return message if is_between_peers or _CALLS[message["type"]] is None else None
 
 
-def _with_zeros(message: Fields) -> Fields:
-    """Complete a message in protobuf's own JSON, which leaves out zeros, and writes numbers as text.
+def _leaves_out_zeros(message: Fields) -> bool:
+    """Return whether an object is a message of the libraries, although it may lack some of their fields.
 
-    Only the name of its type tells such a message from other objects.
+    In protobuf's own JSON, the name of its type tells that. Go's encoding/json writes the type as a number, and since
+    etcd-io/raft 3.7 only the fields that are set. Any system may number its calls, so then all names must fit.
     """
     message_type = message.get("type")
-    if not (isinstance(message_type, str) and message_type in _CALLS):
-        return message
+    if not isinstance(message_type, str | int) or message_type not in _CALLS:
+        return False
+    if isinstance(message_type, str):
+        return True
+    names = message.keys() - _common_names((QUERY, STATUS))
+    return _ALWAYS_SET.get(_CALLS[message_type], set()) <= names <= _FIELDS | _OTHER_FIELDS
+
+
+def _with_zeros(message: Fields) -> Fields:
+    """Return a message with the fields that it has left out. protobuf's own JSON also writes numbers as text."""
     numbers = {name: message.get(name, 0) for name in _FIELDS - {"type"}}
     return message | {
         name: int(value) if isinstance(value, str) and value.isdecimal() else value

@@ -161,6 +161,41 @@ def test_protobufs_json_is_read_without_its_zeros():
     assert wire.bodies == [RequestVote(2, 5, 1), RequestVoteReply(2, True)]
 
 
+def test_gos_json_may_have_only_the_fields_that_are_set():
+    snapshot = {"metadata": {"conf_state": {"voters": [1, 2]}, "index": 5, "term": 1}}
+    messages = [
+        {"type": 17, "logTerm": 0, "index": 0},
+        {"type": 18, "reject": True},
+        {"type": VOTE, "logTerm": 1, "index": 5},
+        {"type": VOTE_REPLY},
+        {"type": 2, "entries": [{"Data": "eA=="}]},
+        {"type": APPEND, "logTerm": 1, "index": 5, "commit": 4},
+        {"type": APPEND_REPLY, "index": 6},
+        {"type": APPEND_REPLY, "index": 6, "logTerm": 1, "reject": True, "rejectHint": 5},
+        {"type": HEARTBEAT, "commit": 6, "context": "eA=="},
+        {"type": HEARTBEAT_REPLY},
+        {"type": 7, "snapshot": snapshot},
+    ]
+    zeros = {"logTerm": 0, "index": 0, "commit": 0, "reject": False, "rejectHint": 0}
+
+    def read(defaults):
+        bodies = [
+            json.dumps({"to": 2, "from": 1, "term": 2} | defaults | fields).encode() for fields in messages
+        ]
+        return Wire(Raft()).carry(posted(*bodies, path=b"/raft?shard=1"))
+
+    assert read({}).gaps == []
+    assert len(read({}).bodies) == len(messages) - 1
+    assert read({}).bodies == read(zeros).bodies
+
+
+@pytest.mark.parametrize("number", range(2, 10))
+def test_a_system_may_number_its_own_calls_like_the_library(number):
+    vote = {"type": number, "to": 2, "from": 1, "term": 2, "lastLogIndex": 5, "lastLogTerm": 1}
+    wire = Wire(Raft()).carry(post("/vote", vote, traffic.GRANTED))
+    assert wire.bodies == [RequestVote(2, 5, 1), RequestVoteReply(2, True)]
+
+
 def test_a_counter_in_the_envelope_is_no_group():
     wire = Wire(Raft())
     assert validities(lead(wire, wrap=lambda data: protobuf({1: wire.now_ns, 4: data}))) == {"yes"}
