@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from heapq import merge
 from typing import NamedTuple
 
 from crosswind._raft_messages import AppendEntries, InstallSnapshot, Message, Request, RequestVote
@@ -89,18 +90,13 @@ def one_vote_per_term(recording: Recording, conditions: Conditions) -> Iterator[
     A candidate votes for itself, but may ask the others before it has saved that vote. So its own vote binds it across
     a restart only if it went on to lead.
     """
-    candidacies = {
-        (message.sender, message.body.term): message
-        for message, _ in reversed(recording.ballots)
-        if isinstance(message.body, RequestVote)
-    }
     elections: Elections[Paired] = Elections(recording.setup.voters)
     for reply, request in recording.ballots:
         voter = reply.sender
         term = term_of(reply, request)
         if not is_accepted(reply) or not term:
             continue
-        if candidacy := candidacies.get((voter, term)):
+        if candidacy := recording.candidacies.get((voter, term)):
             if conditions.is_same_process(candidacy, reply):
                 elections.voted(voter, term, voter, (candidacy, None))
             elif reign := recording.reigns.get(voter, term):
@@ -126,6 +122,56 @@ def term_never_falls(recording: Recording, conditions: Conditions) -> Iterator[A
     Messages leave in any order, so a reply is compared only with what its sender had shown before the request was seen.
     Any other message is compared only with those that an earlier process of its node wrote.
     """
+    return merge(
+        _saved_term_fell(recording, conditions),
+        _candidates_term_fell(recording, conditions),
+        key=lambda anomaly: anomaly.time_ns or 0,
+    )
+
+
+def _candidates_term_fell(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
+    """Find processes that asked for votes, and then accepted a request of an earlier term."""
+    # {node: its first request for a vote in its highest term, by its latest process that has stood}
+    candidacies: dict[str, Message] = {}
+    # {id of a request: its receiver's candidacy at that time}
+    stood_before: dict[int, Message | None] = {}
+    for message, request in recording.messages:
+        if request is None and message.call is not None:
+            stood_before[id(message)] = candidacies.get(message.receiver)
+        if isinstance(message.body, RequestVote):
+            earlier = candidacies.get(message.sender)
+            if earlier is None or (message.sender_boot, message.body.term) > (
+                earlier.sender_boot,
+                earlier.body.term,
+            ):
+                candidacies[message.sender] = message
+        elif request and (candidacy := stood_before.pop(id(request))) and is_accepted(message):
+            anomaly = fell_after_candidacy(candidacy, request, message, conditions)
+            if anomaly:
+                yield anomaly
+
+
+def fell_after_candidacy(
+    candidacy: Message, request: Message, acceptance: Message, conditions: Conditions
+) -> Anomaly | None:
+    """Check a request that a candidate has accepted.
+
+    It may ask before it has saved its term. So that term binds it only until it restarts, or fails to save.
+    """
+    term = request.body.term
+    if term >= candidacy.body.term or request.seen_ns <= candidacy.seen_ns:
+        return None
+    if not conditions.is_same_process(candidacy, acceptance):
+        return None
+    if conditions.may_have_failed_to_save(candidacy, acceptance):
+        return None
+    text = f"{candidacy.sender} had asked for votes in term {candidacy.body.term}"
+    text += f", but then accepted a request of term {term}"
+    kind = "old-message-obeyed" if acceptance.body.term >= candidacy.body.term else "term-fell"
+    return violation(kind, text, candidacy, request, acceptance)
+
+
+def _saved_term_fell(recording: Recording, conditions: Conditions) -> Iterator[Anomaly]:
     shown: dict[str, _Shown] = {}
     # {id of a request: what its receiver had shown by then}
     shown_before: dict[int, _Shown | None] = {}

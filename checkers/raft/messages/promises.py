@@ -23,6 +23,7 @@ from crosswind._raft_messages import (
     RequestVoteReply,
 )
 from crosswind.checkers.raft.messages.conditions import Conditions
+from crosswind.checkers.raft.messages.elections import fell_after_candidacy
 from crosswind.checkers.raft.messages.numbering import Numbering
 from crosswind.checkers.raft.messages.proof import violation
 from crosswind.checkers.raft.messages.recording import Paired, Recording, is_accepted, term_of
@@ -124,7 +125,7 @@ class _Refusals:
     def _repairs(self) -> dict[tuple[str, int], list[Paired]]:
         """Return {(follower, term): each success that took entries, and each snapshot that was sent to it}."""
         repairs: dict[tuple[str, int], list[Paired]] = defaultdict(list)
-        for message, request in self._recording.messages:
+        for message, request in self._recording.possible.messages:
             if isinstance(message.body, InstallSnapshot):
                 repairs[message.receiver, message.body.term].append((message, None))
             elif (
@@ -161,7 +162,7 @@ def acknowledged_entries_stay(recording: Recording, conditions: Conditions) -> I
     refusals = _Refusals(recording, conditions)
     for promise, follower, message, request in recording.once(_bound_messages):
         if request is None:
-            anomaly = _understated_log(promise, message, recording.numbering, conditions)
+            anomaly = _understated_log(promise, message, recording, conditions)
         else:
             anomaly = _refused_own_entry(promise, follower, request, message, conditions, refusals)
         if anomaly and not conditions.may_have_erased(message.sender, promise.request, message):
@@ -186,16 +187,20 @@ def vote_needs_current_log(recording: Recording, conditions: Conditions) -> Iter
 
 
 def _understated_log(
-    promise: _Promise, candidacy: Message, numbering: Numbering, conditions: Conditions
+    promise: _Promise, candidacy: Message, recording: Recording, conditions: Conditions
 ) -> Anomaly | None:
     """Check a candidate's last entry. It acknowledged in an earlier term, and so before it wrote this request."""
     claim = candidacy.body
     if not isinstance(claim, RequestVote) or claim.term <= promise.term:
         return None
-    if not promise.is_ahead_of(claim, numbering):
+    if not promise.is_ahead_of(claim, recording.numbering):
         return None
     if conditions.may_be_earlier_process(candidacy, promise.reply):
         return None  # It may have crashed before it had saved the new term, and then gone on in the old one.
+    # If it had asked in this term before it got the entry, then its term has fallen, and its log may be whole.
+    first = recording.candidacies[candidacy.sender, claim.term]
+    if anomaly := fell_after_candidacy(first, promise.request, promise.reply, conditions):
+        return anomaly
     text = f"{promise}, but stood for term {claim.term} with a log that {_ending(claim)}"
     return violation("log-lost", text, promise.request, promise.reply, candidacy)
 
