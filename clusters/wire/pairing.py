@@ -19,6 +19,8 @@ from crosswind.clusters.wire.mapping import Mapped
 # A request that `decode` has dropped may still get a reply. If it does, a reply is left over as soon as the stream is
 # idle. So the round goes on until no request has waited this many times. More would prove fewer violations.
 _DRAINS_AFTER_DROP = 3
+# If replies are messages of their own, all requests wait for ever. Only this many are kept in case an id is repeated.
+_MAX_UNSORTED = 256
 
 
 class Read(NamedTuple):
@@ -164,7 +166,7 @@ class Stream:
         self._pairing = pairing
         self._queues: dict[str | None, _Queue] = {}
         # Until the system has shown that it has ids, all requests wait in one queue. These are they, with their ids.
-        self._unsorted: deque[tuple[str | None, Read | None]] = deque()
+        self._unsorted: deque[tuple[str | None, Read | None]] = deque(maxlen=_MAX_UNSORTED)
         self._has_dropped = False
 
     def add(self, request: Read | None, request_id: str | None = None) -> None:

@@ -24,7 +24,7 @@ from crosswind.clusters.wire.mapping import FieldMapping, Unclear
 from crosswind.clusters.wire.pairing import Pairing, Read
 from crosswind.clusters.wire.participants import Boots, Signatures, Voters
 from crosswind.clusters.wire.shared_ports import SharedPorts, UnknownConnection
-from crosswind.clusters.wire.translation import Library, translated, translated_after_decode
+from crosswind.clusters.wire.translation import Library, translated
 
 # One gap is enough to make a recording incomplete. More only help to find the cause.
 _MAX_GAPS = 100
@@ -286,12 +286,11 @@ class Transcript:
 
     def _translate(self, connection: _Connection, is_reply: bool, time_ns: int, call: Call) -> list[Call]:
         functions = self._declaration.translations
-        translate = translated_after_decode if self._declaration.raft.decode else translated
         lacks_definition = bool(call.problem) and not call.metadata
         if self.mapping.ignores(call.name):
             return [call]
         try:
-            if calls := [call] if lacks_definition else translate(functions, is_reply, call):
+            if calls := [call] if lacks_definition else translated(functions, is_reply, call):
                 return [message for each in calls for message in self._library.translated(is_reply, each)]
         except Unreadable as error:
             self._note_unreadable(connection, time_ns, error)

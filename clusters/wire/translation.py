@@ -23,25 +23,13 @@ def name_of(call: Call, is_reply: bool) -> str:
 
 def translated(functions: Sequence[Translate], is_reply: bool, call: Call) -> list[Call]:
     """Return the messages in a call. Each function gets each message of the one before it. Raises Unclear."""
-    calls = [call]
+    # Where the format names no call, as after `decode`, a message may name its kind like a translation. Any other text
+    # in that field is the system's own.
+    names_kind = not call.name and call.fields.get(_KIND) in CALLS
+    calls = [replace(call, kind=call.fields[_KIND]) if names_kind else call]
     for translate in functions:
         calls = [message for earlier in calls for message in _apply(translate, is_reply, earlier)]
-    return calls
-
-
-def translated_after_decode(functions: Sequence[Translate], is_reply: bool, call: Call) -> list[Call]:
-    """Return the messages in what the user's `decode` has returned, which may name its kind like a translation.
-
-    Any other text in that field is the format's own, since `decode` often passes a message on as it is.
-    """
-    kind = call.fields.get(_KIND)
-    if kind not in CALLS:
-        return translated(functions, is_reply, call)
-    messages = translated(functions, is_reply, replace(call, kind=kind))
-    return [
-        replace(message, fields={name: value for name, value in message.fields.items() if name != _KIND})
-        for message in messages
-    ]
+    return list(map(_without_kind_field, calls)) if names_kind else calls
 
 
 class Library:
@@ -84,6 +72,10 @@ class Library:
             Call("", call.channel, message, is_translated=True, kind=message.pop(_KIND), is_one_way=True)
             for message in messages
         ]
+
+
+def _without_kind_field(call: Call) -> Call:
+    return replace(call, fields={name: value for name, value in call.fields.items() if name != _KIND})
 
 
 def _malformed(name: str) -> Unreadable:

@@ -28,8 +28,8 @@ class UnknownFormat(Unreadable):
 
     def __init__(self, first_bytes: bytes, *, is_final: bool) -> None:
         super().__init__(
-            "the format is none of gRPC, JSON over HTTP, net/rpc and hashicorp/raft; read it with Raft(decode=…),"
-            " or name Raft's port with Raft(port=…)"
+            "the format is none of gRPC, JSON over HTTP or TCP, net/rpc and hashicorp/raft; read it with"
+            " Raft(decode=…), or name Raft's port with Raft(port=…)"
         )
         self.first_bytes = first_bytes
         self.is_final = is_final

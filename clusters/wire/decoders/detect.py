@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from crosswind.clusters.wire.decoders import json_tcp
 from crosswind.clusters.wire.decoders.call import Call, Decoder, UnknownFormat, Unreadable, check_size
 from crosswind.clusters.wire.decoders.gob import NetRpc
 from crosswind.clusters.wire.decoders.grpc import Grpc
@@ -40,9 +41,12 @@ class AnyFormat:
         self._early[is_reply].extend(data)
         request, greeting = self._early
         check_size(len(greeting))
-        if len(request) < _FIRST_BYTES and _KNOWN_BEGINNING.fullmatch(request):
+        first = bytes(request[:_FIRST_BYTES])
+        json_decoder = json_tcp.decoder_for(first)
+        is_undecided = _KNOWN_BEGINNING.fullmatch(first) or json_tcp.UNDECIDED_BEGINNING.fullmatch(first)
+        if json_decoder is None and len(first) < _FIRST_BYTES and is_undecided:
             return
-        self._decoder = self._choose(bytes(request[:_FIRST_BYTES]))
+        self._decoder = json_decoder or self._choose(first)
         if greeting and list(self._decoder.feed(True, bytes(greeting))):
             raise Unreadable("a reply came before any request")
         yield from self._decoder.feed(False, bytes(request))

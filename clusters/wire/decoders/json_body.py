@@ -1,4 +1,4 @@
-"""Reads the JSON objects in a body of HTTP as its bytes arrive."""
+"""Reads the JSON objects in a body of HTTP, or on plain TCP, as the bytes arrive."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """Each format gives the same messages however its bytes are split, and bad bytes give a gap."""
 
+import json
+import struct
 from pathlib import Path
 from random import Random
 from unittest.mock import ANY
@@ -21,7 +23,7 @@ from crosswind._raft_messages import (
 from crosswind.clusters.wire.decoders.gob import Gob
 from tests.checkers.raft.transcripts import verdicts_on
 from tests.clusters.wire.libraries import CARRIERS
-from tests.clusters.wire.traffic import FORMATS, SAMPLES, Wire, json_line
+from tests.clusters.wire.traffic import FORMATS, GRANTED, SAMPLES, VOTE, Wire, framed, json_line, line
 
 _GOB_ENTRIES = (
     Entry(1, ANY, command_type="Put"),
@@ -78,7 +80,7 @@ EXPECTED = {
         (3, InstallSnapshot(2, 5, 1)),
         (3, InstallSnapshotReply(2, True)),
     ],
-    "function": _VOTE,
+    **dict.fromkeys(("function", "json-lines", "json-after-length", "json-after-digits"), _VOTE),
 }
 EXPECTED |= dict.fromkeys(("hashicorp-byte", "hashicorp-word"), EXPECTED["hashicorp"])
 
@@ -117,6 +119,41 @@ def test_bad_bytes_give_gaps_and_leave_earlier_messages_as_they_are(name, rounds
     assert reasons
 
 
+FRAMES = {
+    "bare": bytes,
+    "indented": lambda body: json.dumps(json.loads(body), indent=2).encode() + b"\r\n",
+    "padded-digits": lambda body: b"%-10d%s" % (len(body), body),
+    "with-its-header": lambda body: (len(body) + 4).to_bytes(4) + body,
+    "with-a-newline": lambda body: (len(body) + 1).to_bytes(4) + body + b"\n",
+    **{
+        code: lambda body, code=code: struct.pack(code, len(body)) + body
+        for code in (">H", "<H", ">I", "<I", ">Q", "<Q")
+    },
+}
+
+
+# The bytes of these lengths look like JSON, like white space, or like a shorter length in the other byte order.
+@pytest.mark.parametrize("size", [0x7B, 0x10A, 0x201, 0x102, 0x227B, 0x3131])
+@pytest.mark.parametrize("name", FRAMES)
+def test_json_on_tcp_is_read_in_any_framing(name, size):
+    vote = json.dumps(VOTE).encode().ljust(size - 1).replace(b"}", b" ") + b"}"
+    _, reply = framed(FRAMES[name])
+    request = FRAMES[name](vote)
+    wire = Wire(Raft()).carry([(False, request[:4]), (False, request[4:]), reply] * 2)
+    assert wire.gaps == []
+    assert wire.bodies == [RequestVote(2, 5, 1), RequestVoteReply(2, True)] * 2
+
+
+@pytest.mark.parametrize(("term", "kinds"), [(3, []), (2, ["two-votes"])])
+def test_json_may_be_one_message_for_each_connection(term, kinds):
+    wire = Wire(Raft())
+    for candidate, asked_term in (("a", 2), ("c", term)):
+        for sender, receiver, fields in ((candidate, "b", VOTE), ("b", candidate, GRANTED)):
+            wire.carry([(False, json.dumps(fields | {"term": asked_term}).encode())], sender, receiver)
+    assert len(wire.bodies) == 4
+    assert [anomaly.kind for anomaly in verdicts_on(wire)["one-vote"].anomalies] == kinds
+
+
 def test_gob_reads_interfaces_within_interfaces():
     values = list(Gob().feed((SAMPLES / "net_rpc.requests").read_bytes()))
     put = {"Key": "x", "Value": {"Pair": [-300, 0]}, "Tags": {"a": 1.5}, "At": ANY}
@@ -138,6 +175,8 @@ def test_a_proto_file_reads_like_its_generated_module():
         (Raft(), [(False, b"v 1\n")], "Raft(decode=…)"),
         (Raft(), [FORMATS["streamed"][1][0], (False, b"4\r\nping\r\n")], "is no JSON object"),
         (Raft(), [FORMATS["gzip"][1][0], (False, b"4\r\nping\r\n")], "not the gzip"),
+        (Raft(), [line(False, VOTE), (True, b"OK\n")], "has other bytes too"),
+        (Raft(), [(False, b'\0\0\0\5{"a":1}')], "no JSON object after its length"),
         (Raft(), FORMATS["grpc"][1], 'Raft("raft.proto")'),
         (Raft(decode=json_line), [(False, b"{\n")], "`decode` raised JSONDecodeError"),
         (Raft(decode=json_line), [(False, b"[]\n")], "`decode` returned a list"),

@@ -444,6 +444,10 @@ def in_lines(path, request, reply):
     return [line(False, request), line(True, reply)]
 
 
+def test_json_lines_need_no_line():
+    check_verdicts(Raft(), in_lines)
+
+
 def in_one_way_lines(path, request, reply):
     return [line(False, request)], [line(False, reply | {"type": "vote" if path == "/vote" else "done"})]
 
@@ -512,7 +516,12 @@ WITH_ADVICE = {
         "unpack it",
         Raft(translate=lambda call, fields: fields["batch"]),
     ),
-    "format": (Raft(), in_lines, "read it with Raft(decode=…)", Raft(decode=json_line)),
+    "format": (
+        Raft(),
+        lambda *call: [(side, data.hex().encode() + b"\n") for side, data in in_lines(*call)],
+        "read it with Raft(decode=…)",
+        Raft(decode=lambda stream: json.loads(bytes.fromhex(stream.readline().decode()))),
+    ),
     "framing": (
         Raft(decode=lambda stream: stream.read(9999)),
         in_lines,

@@ -81,6 +81,11 @@ def line(is_reply, fields):
     return is_reply, json.dumps(fields).encode() + b"\n"
 
 
+def framed(frame):
+    """Return a vote and its reply on plain TCP. `frame` gets the bytes of each."""
+    return [(False, frame(json.dumps(VOTE).encode())), (True, frame(json.dumps(GRANTED).encode()))]
+
+
 def _streamed(encoding, encode):
     """Return two requests in one body that does not end, and their replies in another."""
 
@@ -155,5 +160,8 @@ FORMATS = {
     "etcd-entries": (Raft(), ETCD_ENTRIES),
     "etcd-snapshot": (Raft(), ETCD_SNAPSHOT),
     **{name: (Raft(), traffic) for name, traffic in CARRIERS.items()},
+    "json-lines": (Raft(), framed(lambda body: body + b"\n")),
+    "json-after-length": (Raft(), framed(lambda body: len(body).to_bytes(4) + body)),
+    "json-after-digits": (Raft(), framed(lambda body: b"%d\n%s" % (len(body), body))),
     "function": (Raft(decode=json_line), [line(False, {"type": "v", "data": VOTE}), line(True, GRANTED)]),
 }
