@@ -58,7 +58,7 @@ class Readings:
 
     def __init__(self, lines: Sequence[Line]) -> None:
         # {(connection, call, whether it is the request): the message}
-        messages = {
+        messages: dict[tuple[int, int | None, bool], Message] = {
             (line.connection, line.call, isinstance(line.body, Request)): line
             for line in lines
             if isinstance(line, Message) and line.call is not None
