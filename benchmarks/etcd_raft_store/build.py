@@ -14,8 +14,13 @@ STORE = Path(__file__).parent
 
 def build(folder: Path, edits: Sequence[Edit] = ()) -> Path:
     """Build the store with these edits in a new folder, and return the file of its class."""
+    return build_copy(STORE, folder, edits)
+
+
+def build_copy(store: Path, folder: Path, edits: Sequence[Edit]) -> Path:
+    """Do the same for any store that consists of Go files and a `store.py`."""
     folder.mkdir(parents=True)
-    for path in (*STORE.glob("*.go"), *STORE.glob("go.*"), STORE / "store.py"):
+    for path in (*store.glob("*.go"), *store.glob("go.*"), store / "store.py"):
         shutil.copy(path, folder)
     for edit in edits:
         source = (folder / edit.file).read_text()

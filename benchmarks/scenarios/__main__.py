@@ -8,7 +8,8 @@ python -m benchmarks.scenarios black-box --only=any-log,correct
 orchestrator  its own `pytest -m nemesis -n 2`, with whose time the later parts are compared
 mended        the tutorial's store without its bug
 slow          the same, with timers five times as slow
-containers    the same, on its Compose file with three clouds
+designs       benchmarks/designs, in combinations of its switches that --seed draws; --only=1,5 chooses some
+containers    the tutorial's store, on its Compose file with three clouds
 hashicorp     benchmarks/raft_store
 etcd-raft     benchmarks/etcd_raft_store
 etcd          the included etcd, with the program on the PATH
@@ -34,6 +35,8 @@ from statistics import median
 
 from benchmarks.black_box import store as black_box
 from benchmarks.black_box.__main__ import SAFETY_BUGS
+from benchmarks.designs.build import build as build_design
+from benchmarks.designs.switches import draw_designs
 from benchmarks.etcd_raft_store.build import build as build_on_etcd_raft
 from benchmarks.etcd_raft_store.mistakes import MISTAKES
 from benchmarks.planted_bugs import BUILD, CORRECT
@@ -57,6 +60,7 @@ USUAL_PARTS = ("orchestrator", "mended", "slow", "bugs")
 PARTS = (
     *USUAL_PARTS,
     "liveness",
+    "designs",
     "containers",
     "hashicorp",
     "etcd-raft",
@@ -77,8 +81,8 @@ class Case:
     env: Mapping[str, str] = field(default_factory=dict)
 
 
-def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
-    """Build and yield the systems of one part. only: the bugs to choose; all if it is empty"""
+def cases_of(part: str, only: Sequence[str], seed: int) -> Iterator[Case]:
+    """Build and yield the systems of one part. only: the bugs or designs to choose; all if it is empty"""
     match part:
         case "orchestrator" | "etcd" | "consul":
             yield Case(part, [FLAG_OF_SERVER[part]])
@@ -86,6 +90,12 @@ def cases_of(part: str, only: Sequence[str]) -> Iterator[Case]:
             yield Case(part, _store(part, []))
         case "slow":
             yield Case(part, _store(part, SLOW_TIMERS))
+        case "designs":
+            for number, design in enumerate(draw_designs(seed), 1):
+                if str(number) in only or not only:
+                    name = f"design-{number}"
+                    print(f"{name}:", *(f"{switch}={value}" for switch, value in design.items()), flush=True)
+                    yield Case(name, [f"--system={build_design(_fresh_folder(name), design)}"])
         case "containers":
             os.environ["CGO_ENABLED"] = "0"  # The image has no C library.
             yield Case(part, _store(part, [], "clouds.py"))
@@ -139,7 +149,8 @@ def main() -> int:
     parser.add_argument("--only", type=lambda text: text.split(","), default=[], metavar="BUGS")
     options, pytest_flags = parser.parse_known_args()
     bug_names = [*(name for bugs in PLANTED.values() for name in bugs), *SAFETY_BUGS, CORRECT]
-    for given, known in ((options.parts, PARTS), (options.only, bug_names)):
+    design_numbers = [str(number + 1) for number in range(len(draw_designs(options.seed)))]
+    for given, known in ((options.parts, PARTS), (options.only, [*bug_names, *design_numbers])):
         if unknown := set(given) - set(known):
             parser.error(f"{', '.join(unknown)}: expected some of {', '.join(known)}")
 
@@ -148,7 +159,7 @@ def main() -> int:
     for part in options.parts:
         correct: list[Measurement] = []
         broken: list[Measurement] = []
-        for case in cases_of(part, options.only):
+        for case in cases_of(part, options.only, options.seed):
             measurements = broken if case.has_bug else correct
             measurements += [run_case(case, options.seed + run, pytest_flags) for run in range(options.runs)]
 
