@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        tier: [gate, orchestrator, checkers, harness, systems, applications, containers, wheel]
+        tier: [gate, orchestrator, checkers, harness, systems, raft, applications, containers, wheel]
     runs-on: ubuntu-24.04
     timeout-minutes: 40
     steps:
