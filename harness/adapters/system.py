@@ -185,6 +185,9 @@ class UserSystem(System[Described]):
     def _nemeses_on(self, network: str | None) -> list[str]:
         return supported(backend_of(self.description, network), self.description)
 
+    def offers_disks(self, plan: Plan) -> bool:
+        return self.description.is_local and plan.ssh is None
+
     def layout(self, nodes: int) -> Layout:
         """Return the layout of the system's nodes. `nodes` is their number, unless the class lists its own nodes."""
         if nodes not in self._layouts:

@@ -18,9 +18,14 @@ from crosswind.workloads.workload import Operation
 
 # Only a leader with a majority can open a session. So this many are opened for each node before a scenario begins.
 SESSIONS_PER_NODE = 4
+# Without a leader, each new client keeps asking all nodes for a session, and hundreds would flood the simulator. This
+# is still above the 64 entries that a message of the orchestrator holds.
+_MAX_NEW_SESSIONS = 72
 # How long the operations of the load get to end, before a scenario begins beside them.
 _REST_WITHIN_S = 0.3
 _POLL_S = 0.01
+# Hundreds of clients that start at once would keep the event loop busy, and the nodes' messages waiting, for a second.
+_WRITE_INTERVAL_S = 0.001
 
 
 class ScenarioClients:
@@ -72,6 +77,22 @@ class ScenarioClients:
 
     async def write(self, node: str) -> bool:
         return await self._ask(node, self._next_write())
+
+    async def write_many(self, node: str, count: int) -> bool:
+        if self._load.clients.has_sessions:
+            count = min(count, _MAX_NEW_SESSIONS)
+        outcomes: set[Outcome] = set()
+
+        async def write_once() -> None:
+            outcomes.add(await self.keep_writing(node, lambda: False, 0.0))
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(count):
+                if "fail" in outcomes:
+                    break
+                group.create_task(write_once())
+                await asyncio.sleep(_WRITE_INTERVAL_S)
+        return outcomes == {"ok"}
 
     async def keep_writing(self, node: str, goes_on: Callable[[], bool], pause_s: float) -> Outcome:
         async with self._load.caller(node) as caller:

@@ -44,7 +44,7 @@ from crosswind.harness.planning.faults import (
     nemeses_of_steps,
     turns_in_history,
 )
-from crosswind.harness.planning.scenarios import playable_scenarios
+from crosswind.harness.planning.scenarios import playable_scenarios, with_disks_if_allowed
 from crosswind.harness.planning.time_budget import TimeBudget
 from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
 from crosswind.nemesis.pairs import Pair, kinds_in
@@ -399,10 +399,12 @@ class Plan:
 
     def _built_in_fault(self, name: str) -> Nemesis:
         nemesis = self.subject.nemesis(name)
+        not_promised = self.subject.not_promised
+        is_simulated = self.cluster == SIMULATOR
         if isinstance(nemesis, Scenarios) and nemesis.does.mixes:
-            return playable_scenarios(
-                nemesis, self.subject.not_promised, self.pace, is_simulated=self.cluster == SIMULATOR
-            )
+            return playable_scenarios(nemesis, not_promised, self.pace, is_simulated=is_simulated)
+        if isinstance(nemesis, Scenarios) and nemesis.prefers_disks and self.subject.offers_disks(self):
+            return with_disks_if_allowed(nemesis, not_promised, is_simulated=is_simulated)
         if isinstance(nemesis, ReplicaFault) and self._has_one_untimed_fault:
             return nemesis.once()
         return nemesis
@@ -687,6 +689,10 @@ class Planner(Protocol):
                 f"--network={plan.network}", "only a system with `start` or `roles` has this option"
             )
         return None
+
+    def offers_disks(self, plan: Plan) -> bool:
+        """Return whether a fault that can do without Crosswind's disks should get them."""
+        return plan.cluster == SIMULATOR or (plan.cluster == "local" and not plan.attach)
 
     def check(self, plan: Plan) -> None:
         """Raise PlanError for a plan that the system does not support."""

@@ -17,6 +17,21 @@ def playable_scenarios(
     mix: Scenarios, not_promised: Collection[str], pace: float, *, is_simulated: bool
 ) -> Nemesis:
     """Return a mix without the scenarios whose crashes the system or the machine does not allow."""
+    scenarios = mix.without(_obstacles(not_promised, is_simulated=is_simulated))
+    scenarios.usual_time_s *= pace  # Without --time-limit, a run plays each of them.
+    return scenarios
+
+
+def with_disks_if_allowed(
+    scenario: Scenarios, not_promised: Collection[str], *, is_simulated: bool
+) -> Nemesis:
+    """Return a scenario with the disks that it prefers, unless the system or the machine excludes a power loss."""
+    is_excluded = "power-off" in _obstacles(not_promised, is_simulated=is_simulated)
+    return scenario if is_excluded else scenario.with_disks()
+
+
+def _obstacles(not_promised: Collection[str], *, is_simulated: bool) -> dict[Crash, str]:
+    """Return {a kind of crash that is not allowed: why not}."""
     obstacles: dict[Crash, str] = {}
     if "kill" in not_promised:
         obstacles["kill"] = "the system's class has kill in not_promised"
@@ -25,9 +40,7 @@ def playable_scenarios(
         obstacles["power-off"] = "the system's class has power-off in not_promised"
     elif not is_simulated and (problem := _problem_with_disks()):
         obstacles["power-off"] = problem
-    scenarios = mix.without(obstacles)
-    scenarios.usual_time_s *= pace  # Without --time-limit, a run plays each of them.
-    return scenarios
+    return obstacles
 
 
 def check_voters(faults: Iterable[Nemesis], voter_count: int) -> None:

@@ -67,6 +67,7 @@ class RaftCluster:
     attempt:           0, or how often the scenario has already missed a step by chance
     missed:            the steps that earlier attempts have missed
     reached:           the steps that messages have proven so far
+    has_disks:         whether the scenario may stall the nodes' disks, and cut their power
     """
 
     def __init__(
@@ -78,6 +79,7 @@ class RaftCluster:
         crash: Crash | None,
         timeout_s: float,
         attempt: int,
+        has_disks: bool = False,
     ) -> None:
         self.nodes = tuple(links.voters)
         self.initial_leader = ""
@@ -87,6 +89,7 @@ class RaftCluster:
         self.attempt = attempt
         self.missed: list[str] = []
         self.reached: list[Reached] = []
+        self.has_disks = has_disks or crash == "power-off"
         self._links = links
         self._clients = clients
         self._outages = outages
@@ -312,9 +315,22 @@ class RaftCluster:
             raise TypeError(
                 'this scenario ends a node, so it needs @raft_scenario(crash="kill") or "power-off"'
             )
+        await self._await_ready(node)
+        await self._outages.crash(node, self._crash, torn=torn)
+
+    async def cut_power(self, node: str) -> None:
+        """Do the same as `crash`, but discard what the node has not synced, even if the scenario declares a kill."""
+        self._check_disks()
+        await self._await_ready(node)
+        await self._outages.crash(node, "power-off")
+
+    async def _await_ready(self, node: str) -> None:
         is_ready = await self._until(lambda: self.is_ready(node), self._timeout_s)
         self.require("a node is ready before it is ended again", is_ready)
-        await self._outages.crash(node, self._crash, torn=torn)
+
+    def _check_disks(self) -> None:
+        if not self.has_disks:
+            raise TypeError('this scenario uses a disk, so it needs @raft_scenario(crash="power-off")')
 
     async def start(self, *nodes: str) -> None:
         """Start nodes again after `crash`. Wait until they are ready, or until one of them stands for election.
@@ -354,8 +370,7 @@ class RaftCluster:
 
     async def stall_syncs(self, node: str) -> None:
         """Keep a node's next sync from ending, until `resume_syncs` or `crash`."""
-        if self._crash != "power-off":
-            raise TypeError('this scenario stalls a disk, so it needs @raft_scenario(crash="power-off")')
+        self._check_disks()
         await self._outages.stall_syncs(node)
 
     async def watch_for_sync(self, node: str, moments: float = 1.0) -> bool:
@@ -389,6 +404,10 @@ class RaftCluster:
     def write(self, node: str) -> asyncio.Task[bool]:
         """Send a write to a node. The task's result tells whether the write was acknowledged."""
         return self._operate(self._clients.write(node))
+
+    def write_many(self, node: str, count: int) -> asyncio.Task[bool]:
+        """Send up to so many writes side by side, until one is refused. The task tells whether all succeeded."""
+        return self._operate(self._clients.write_many(node, count))
 
     def read(self, node: str) -> asyncio.Task[bool]:
         """Ask a node for what the last acknowledged write has changed. The task's result tells whether it answered."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import cycle
@@ -18,7 +19,7 @@ from crosswind.nemesis.nemesis import Evidence, Facts, Range, Serves, Setting, S
 from crosswind.nemesis.raft.cluster import VOTERS, RaftCluster, Reached
 from crosswind.nemesis.raft.outages import Outages
 from crosswind.nemesis.raft.ports import CanSteerRaft
-from crosswind.nemesis.raft.scenario import Crash, NotReached, RuledOut, Scenario
+from crosswind.nemesis.raft.scenario import Crash, NotReached, NotTested, RuledOut, Scenario
 from crosswind.nemesis.raft.scenarios import SCENARIOS
 from crosswind.nemesis.states import serving
 
@@ -33,6 +34,9 @@ TIMEOUT_MS = 3_000
 # A scenario that misses a step by chance begins again, unless it has already taken this many timeouts. More attempts
 # make findings repeat more often, and cost time on a system that makes the step impossible.
 RETRIES_WITHIN_TIMEOUTS = 2.0
+# A scenario may go another way once it has missed a step. So a step that is missed for the first time earns a further
+# attempt, however long the others took, up to this number of attempts.
+ATTEMPTS_FOR_NEW_MISSES = 5
 # A hunt plays each scenario early. With the usual weight, so many of them would crowd the other faults out afterwards.
 HUNT_WEIGHT = 1.0
 # These scenarios restart no node, and show bugs that short runs of random faults often miss (benchmarks/matrix).
@@ -86,6 +90,17 @@ class Scenarios(BaseNemesis):
         }
         return type(self)(self.name, scenarios, left_out)
 
+    @property
+    def prefers_disks(self) -> bool:
+        """Return whether a scenario would use disks that none of them needs."""
+        is_preferred = any(self._scenarios[name].prefers_disks for name in self._playable)
+        return is_preferred and "disk" not in self.needs
+
+    def with_disks(self) -> Scenarios:
+        nemesis = copy.copy(self)
+        nemesis.needs |= {"disk"}
+        return nemesis
+
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         count = max(1, round((setting.time_limit_s - FIRST_S - CALM_AT_END_S) / INTERVAL_S))
         starts_s = [FIRST_S + INTERVAL_S * number for number in range(count)]
@@ -120,11 +135,12 @@ class Scenarios(BaseNemesis):
                 crash=scenario.crash,
                 timeout_s=timeout_s,
                 attempt=attempt,
+                has_disks=scenario.prefers_disks and "disk" in self.needs,
             )
             raft.missed += missed
             miss = await _play(scenario, raft, step.options["pick"])
             restarts += outages.restarts
-            may_retry = miss is not None and miss.is_chance and loop.time() < last_attempt_s
+            may_retry = _may_retry(miss, missed, has_time=loop.time() < last_attempt_s)
             if not (may_retry and await serving(active_faults.succeeded, timeout_s)):
                 break
             attempt += 1
@@ -174,6 +190,16 @@ async def _play(scenario: Scenario, raft: RaftCluster, pick: float) -> NotReache
     return None
 
 
+def _may_retry(miss: NotReached | None, missed: Sequence[str], *, has_time: bool) -> bool:
+    """Return whether another attempt should follow. missed: how the earlier ones have ended"""
+    if miss is None or not miss.is_chance:
+        return False
+    is_new = str(miss) not in missed
+    if isinstance(miss, RuledOut):
+        return is_new
+    return has_time or (is_new and len(missed) + 1 < ATTEMPTS_FOR_NEW_MISSES)
+
+
 def _evidence(raft: RaftCluster, miss: NotReached | None, restarts: list[Facts]) -> Evidence:
     facts: Facts = {
         "attempts": raft.attempt + 1,
@@ -181,15 +207,20 @@ def _evidence(raft: RaftCluster, miss: NotReached | None, restarts: list[Facts])
         "steps": list(map(_step_facts, raft.reached)),
         "restarts": restarts,
     }
-    if isinstance(miss, RuledOut):
-        facts["ruled_out"] = str(miss)
-        return Evidence(False, raft.nodes, f"is ruled out: {miss}", facts)
     if miss is not None:
-        facts["not_reached"] = str(miss)
-        return Evidence(False, raft.nodes, f"did not reach the step: {miss}", facts)
+        return evidence_of_miss(miss, raft.nodes, facts)
     return Evidence(
         True, raft.nodes, "; ".join(dict.fromkeys(reached.step for reached in raft.reached)), facts
     )
+
+
+def evidence_of_miss(miss: NotReached, nodes: tuple[str, ...], facts: Facts) -> Evidence:
+    """Return the evidence of a scenario that does not count. Its key tells the reports why not."""
+    if isinstance(miss, RuledOut):
+        return Evidence(False, nodes, f"is ruled out: {miss}", facts | {"ruled_out": str(miss)})
+    if isinstance(miss, NotTested):
+        return Evidence(False, nodes, f"is not tested: {miss}", facts | {"not_tested": str(miss)})
+    return Evidence(False, nodes, f"did not reach the step: {miss}", facts | {"not_reached": str(miss)})
 
 
 def _step_facts(reached: Reached) -> Facts:

@@ -121,6 +121,9 @@ class ScenarioClients(Protocol):
     async def write(self, node: str) -> bool:
         """Send a write to a node, and return whether it was acknowledged."""
 
+    async def write_many(self, node: str, count: int) -> bool:
+        """Send up to so many writes side by side, until one is refused. Return whether all were acknowledged."""
+
     async def read(self, node: str, on_invoke: Callable[[], None] = lambda: None) -> bool:
         """Ask a node for what the last acknowledged write has changed, and return whether it answered.
 

@@ -28,9 +28,21 @@ class NotReached(Exception):
 
 
 class RuledOut(NotReached):
-    """Raised if the messages show that this Raft's design makes the scenario impossible. The message says why.
+    """Raised if this Raft's design makes the scenario impossible, whatever the timing. The message says why.
 
-    is_chance: whether the design does that only with some timing, so that the other attempts must show it too
+    is_chance: whether a further attempt must show that too
+    """
+
+    def __init__(self, reason: str, *, is_chance: bool = False) -> None:
+        super().__init__(reason, is_chance=is_chance)
+
+
+class NotTested(NotReached):
+    """Raised if the case may exist, but the system's settings or the machine keep the scenario from it.
+
+    The message says what was seen, and what would let the scenario count.
+
+    is_chance: whether another attempt may still reach the case
     """
 
     def __init__(self, reason: str, *, is_chance: bool = False) -> None:
@@ -43,6 +55,7 @@ class Scenario:
 
     summary: the first line of the function's docstring
     crash:   how `RaftCluster.crash` ends nodes; None if the scenario ends none
+    prefers_disks: whether it reaches its case on more systems if it can stall their disks, but also plays without
     """
 
     name: str
@@ -50,9 +63,17 @@ class Scenario:
     steer: Steer
     crash: Crash | None = None
     topic: Topic = "replication"
+    prefers_disks: bool = False
 
     @classmethod
-    def of(cls, steer: Steer, crash: Crash | None = None, *, topic: Topic = "replication") -> Scenario:
+    def of(
+        cls,
+        steer: Steer,
+        crash: Crash | None = None,
+        *,
+        topic: Topic = "replication",
+        prefers_disks: bool = False,
+    ) -> Scenario:
         """Return the scenario of a function. Raises TypeError."""
         if not inspect.iscoroutinefunction(steer):
             raise TypeError(f"the scenario {steer.__name__} is no `async def`; make it one")
@@ -61,11 +82,11 @@ class Scenario:
                 f'the scenario {steer.__name__} has crash={crash!r}; expected "kill" or "power-off"'
             )
         summary = (inspect.getdoc(steer) or "").partition("\n")[0]
-        return cls(steer.__name__.replace("_", "-"), summary, steer, crash, topic)
+        return cls(steer.__name__.replace("_", "-"), summary, steer, crash, topic, prefers_disks)
 
     def located(self, miss: NotReached) -> NotReached:
         """Add the line to a step that a user's scenario has missed, since several steps may have the same name."""
-        if isinstance(miss, RuledOut):
+        if isinstance(miss, (RuledOut, NotTested)):
             return miss
         for frame, line in traceback.walk_tb(miss.__traceback__):
             if marked(self.steer) and frame.f_code is self.steer.__code__:

@@ -39,3 +39,10 @@ def etcd_image(tmp_path_factory: pytest.TempPathFactory) -> None:
 def hosts() -> None:
     if why := probe.refusal():
         lacking("hosts", "hosts", why)
+
+
+@pytest.fixture
+def go(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    if not shutil.which("go"):
+        lacking("go", "Go", "go is not on the PATH")

@@ -38,13 +38,6 @@ AROUND_LIBRARY = {"torn-entry": "torn-record-is-fatal", "unknown-outcome": "unkn
 SEEDS = (1, 2, 3)
 
 
-@pytest.fixture
-def go(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    if not shutil.which("go"):
-        lacking("go", "Go", "go is not on the PATH")
-
-
 def validities(system, scenario, workload="register", **options):
     """Play a scenario with one seed after another, and yield each run's verdict."""
     settings = {"system": str(system), "time_limit_s": 3, "rate": 30, **options}
@@ -120,6 +113,21 @@ def test_a_slow_sender_does_not_hide_an_early_acknowledgement(sender, tmp_path):
     broken = build(tmp_path / "broken", [*SLOW_SENDERS[sender], *bug.edits])
     assert first_verdict(broken, bug.scenario) is Validity.NO
     assert first_verdict(build(tmp_path / "twin", SLOW_SENDERS[sender]), bug.scenario) is Validity.YES
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+def test_figure_eight_is_found_although_a_leader_begins_with_an_empty_entry(tmp_path):
+    bug = next(bug for bug in BUGS if bug.scenario == "figure-eight")
+    assert first_verdict(build(tmp_path / "twin", []), bug.scenario) is Validity.YES
+    assert first_verdict(build(tmp_path / "broken", bug.edits), bug.scenario) is Validity.NO
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("go")
+def test_figure_eight_counts_on_hashicorps_library():
+    build_hashicorp()
+    assert first_verdict(word_of(RecordedStore), "figure-eight") is Validity.YES
 
 
 @pytest.mark.long

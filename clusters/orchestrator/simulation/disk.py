@@ -301,6 +301,8 @@ class SimDisk:
         """Lose a random number of the last unsynced frames, and leave a torn write. Return the lost frames' size."""
         unsynced_count = len(self.frames[self.synced :])
         surviving_count = self._draws.below(unsynced_count + 1) if unsynced_count else 0
+        if self._stalls_syncs:
+            surviving_count = 0  # As on the disks of real nodes, a scenario relies on this loss.
         first_lost = self.synced + surviving_count
         lost_frames = self.frames[first_lost:]
         del self.frames[first_lost:]

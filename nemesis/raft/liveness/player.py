@@ -9,12 +9,12 @@ from typing import cast
 from crosswind.nemesis.does import About
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Facts, Step
-from crosswind.nemesis.raft.fault import NAME, Scenarios
+from crosswind.nemesis.raft.fault import NAME, Scenarios, evidence_of_miss
 from crosswind.nemesis.raft.liveness.cluster import LiveCluster, Stalled
 from crosswind.nemesis.raft.liveness.held import HeldFaults
 from crosswind.nemesis.raft.liveness.situations import TESTS
 from crosswind.nemesis.raft.ports import CanSteerRaft, CanTestLiveness
-from crosswind.nemesis.raft.scenario import NotReached, RuledOut, Scenario
+from crosswind.nemesis.raft.scenario import NotReached, Scenario
 
 # An election at the wrong moment can keep a situation from coming about.
 _ATTEMPTS = 3
@@ -94,12 +94,8 @@ async def _play(test: Scenario, raft: LiveCluster) -> NotReached | Stalled | Non
 
 def _evidence(raft: LiveCluster, ending: NotReached | Stalled | None, facts: Facts) -> Evidence:
     nodes = tuple(sorted(raft.nodes))
-    if isinstance(ending, RuledOut):
-        return Evidence(False, nodes, f"is ruled out: {ending}", facts | {"ruled_out": str(ending)})
     if isinstance(ending, NotReached):
-        return Evidence(
-            False, nodes, f"did not reach the step: {ending}", facts | {"not_reached": str(ending)}
-        )
+        return evidence_of_miss(ending, nodes, facts)
     if isinstance(ending, Stalled):
         return Evidence(
             True, nodes, "; ".join([*raft.shown, f"waited in vain for {ending}"]), facts, is_last=True

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from crosswind.nemesis.raft.liveness.cluster import LiveCluster
 from crosswind.nemesis.raft.liveness.held import Absence
-from crosswind.nemesis.raft.scenario import RuledOut, Scenario
+from crosswind.nemesis.raft.scenario import NotTested, Scenario
 
 # This is above the usual limits of 1,000 or 2,048 entries for a lag, a quota or a log. It costs as much CPU as three
 # other tests, so only one test goes that far (benchmarks/scenarios/liveness_bugs.py).
@@ -129,9 +129,9 @@ async def needs_snapshot(raft: LiveCluster) -> None:
         await raft.swap(raft.minority(but=behind))
         await raft.reunite()
         if raft.replication.snapshots[node] == earlier_count:
-            raise RuledOut(
+            raise NotTested(
                 f"a follower that had missed {missed_count:,} writes caught up without a snapshot; to test snapshots,"
-                " let the nodes shorten their logs after about 100 entries"
+                " let the nodes shorten their logs after about 50 entries"
             )
     raft.shown.append(f"{node} got a snapshot, and the majority needed it")
     await raft.make_lead(node)

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 
 from crosswind.nemesis.raft.cluster import CANDIDACY, RaftCluster
-from crosswind.nemesis.raft.scenario import NotReached, RuledOut
+from crosswind.nemesis.raft.scenario import NotReached, NotTested
 from crosswind.nemesis.raft.scenarios.steps import (
     REQUEST_ARRIVES,
     deliver_to_leader,
+    read_back,
     replace_leader,
     require_leader,
     strand_entries,
@@ -18,6 +19,7 @@ from crosswind.nemesis.raft.traffic import Sent
 # The first index may go to the successor's empty entry, which many systems never pass to their state machine.
 _WAITING_WRITES = 2
 _STILL_WAITS = "the old leader's client still waits after the election"
+_ANSWERS_READS = "the successor or its follower answers a read"
 
 
 async def deposed_read(raft: RaftCluster) -> None:
@@ -49,7 +51,11 @@ async def late_ack(raft: RaftCluster) -> None:
     # The read must come first. A leader that waits for its earlier calls sends nothing to show that it runs again.
     await raft.watch_for(sender=raft.initial_leader, where=is_awake, moments=REQUEST_ARRIVES)
     if read.done() and not read.result():
-        raise RuledOut("the old leader refuses the read as soon as it wakes", is_chance=True)
+        raise NotTested(
+            "the old leader refused the read as soon as it woke; to test this, let a leader serve reads until it hears"
+            " of a later term",
+            is_chance=True,
+        )
     await deliver_to_leader(raft, "the old acknowledgement arrives", ack, raft.term)
     await raft.finish(read, raft.read(raft.initial_leader))
 
@@ -96,7 +102,7 @@ async def replaced_entry(raft: RaftCluster) -> None:
 
     # The read can show a lost write only after its acknowledgement.
     await raft.finish(*writes)
-    await raft.finish(raft.read(elected.leader))
+    await read_back(raft, elected)
     raft.require(_STILL_WAITS, is_waiting)
 
 
@@ -110,7 +116,10 @@ async def _write_at_deposed_leader(raft: RaftCluster) -> list[asyncio.Task[bool]
         where=lambda sent: sent.kind in CANDIDACY or raft.has_new_entry(sent),
     )
     if request.kind in CANDIDACY:
-        raise RuledOut("a leader without a majority steps down, and no client waits there for its successor")
+        raise NotTested(
+            "the old leader's clients no longer waited when its successor called; if a timeout has ended their"
+            " requests, make it longer than two elections"
+        )
     return writes
 
 
@@ -131,16 +140,16 @@ async def unknown_outcome(raft: RaftCluster) -> None:
     # Without pre-votes, the old leader may have reached a term that would depose its successor.
     raft.cut(sender=leader, where=lambda sent: sent.body.term > elected.term)
     await raft.finish(write)
-    await _read_all(raft, elected.leader)
+    raft.require(_ANSWERS_READS, await read_back(raft, elected))
 
     # This time the leader hears nothing, until it or its client gives up.
     raft.isolate(leader)
     log_end = max(append.last_index or 0 for append in raft.sent("append", sender=elected.leader))
     await raft.finish(await _write_unacknowledged(raft, elected.leader, log_end + 1))
-    last_leader, _, voter = await raft.elect(elected.leader, elected.voter)
-    raft.connect(last_leader, voter)
-    await raft.commit(last_leader)
-    await _read_all(raft, last_leader)
+    last = await raft.elect(elected.leader, elected.voter)
+    raft.connect(last.leader, last.voter)
+    await raft.commit(last.leader)
+    raft.require(_ANSWERS_READS, await read_back(raft, last))
 
 
 async def _write_unacknowledged(raft: RaftCluster, leader: str, index: int) -> asyncio.Task[bool]:
@@ -155,12 +164,6 @@ async def _write_unacknowledged(raft: RaftCluster, leader: str, index: int) -> a
         "a follower has an entry that its leader cannot commit", "append-reply", where=has_entry
     )
     return write
-
-
-async def _read_all(raft: RaftCluster, successor: str) -> None:
-    read = raft.read_all(successor)
-    await raft.finish(read)
-    raft.require("the successor answers a read", read.done() and read.result())
 
 
 async def new_leader_read(raft: RaftCluster) -> None:
@@ -184,7 +187,8 @@ async def new_leader_read(raft: RaftCluster) -> None:
     reply = await raft.expect(step, "append-reply", sender=voter, to=successor, where=raft.from_now())
     raft.require(step, reply.body.term <= elected.term)
     require_leader(raft, step, successor, elected.term)
-    await raft.finish(read)
+    # A follower that serves reads asks its leader how far they must reach.
+    await raft.finish(read, raft.read(voter))
 
 
 async def _ask_deposed_leader(raft: RaftCluster) -> asyncio.Task[bool]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, STEP_MOMENTS, RaftCluster
-from crosswind.nemesis.raft.scenario import NotReached, RuledOut
+from crosswind.nemesis.raft.scenario import NotReached, NotTested
 from crosswind.nemesis.raft.scenarios.steps import (
     REQUEST_ARRIVES,
     STRANDED_ENTRIES,
@@ -180,7 +180,10 @@ async def late_snapshot(raft: RaftCluster) -> None:
     step = "the leader sends a snapshot"
     old = await raft.expect(step, where=lambda sent: is_current_snapshot(sent) or has_caught_up(sent))
     if not raft.sent("snapshot"):
-        raise RuledOut(f"a follower that lacks {ENTRIES_FOR_SNAPSHOT} writes gets them without a snapshot")
+        raise NotTested(
+            f"a follower that had missed {ENTRIES_FOR_SNAPSHOT} writes caught up without a snapshot; to test"
+            " snapshots, let the nodes shorten their logs after about 50 entries"
+        )
     raft.require(step, old.kind == "snapshot")
     raft.overtake(old)
     raft.release("snapshot", where=lambda snapshot: snapshot.message.connection != old.message.connection)

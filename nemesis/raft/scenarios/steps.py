@@ -11,6 +11,7 @@ from crosswind.nemesis.raft.traffic import Sent
 REQUEST_ARRIVES = 0.2
 # A new leader may add an entry of its own, and then gets a write. The old leader needs more to have the longer log.
 STRANDED_ENTRIES = 4
+_READS_AT_EACH_NODE = 4
 
 
 async def strand_entries(raft: RaftCluster, count: int) -> list[asyncio.Task[bool]]:
@@ -73,6 +74,21 @@ async def read_without_leader(raft: RaftCluster, leader: str | None = None) -> N
     raft.connect(elected.leader, elected.voter)
     raft.read(elected.leader)
     await raft.wait_for_clients()
+
+
+async def read_back(raft: RaftCluster, elected: Elected) -> bool:
+    """Read all that the scenario has tried to write, and return whether a node has answered.
+
+    A leader may leave reads to its followers, or refuse them until it has a lease. So both nodes are asked in turn.
+    """
+    for node in (elected.leader, elected.voter) * _READS_AT_EACH_NODE:
+        read = raft.read_all(node)
+        await raft.finish(read)
+        if read.done() and read.result():
+            return True
+        if node == elected.voter:
+            await raft.wait()
+    return False
 
 
 def require_leader(raft: RaftCluster, step: str, node: str, term: int) -> None:

@@ -13,17 +13,13 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.harness.search.probe import probe
 from crosswind.harness.search.replay import replay
+from crosswind.nemesis import NEMESES
+from crosswind.nemesis.raft import fault
 from crosswind.nemesis.raft.fault import ALL_SCENARIOS
+from crosswind.nemesis.raft.scenario import NotReached, RuledOut
 from crosswind.nemesis.raft.scenarios import SCENARIOS
 from crosswind.reports.terminal.text import failure
 from crosswind.system.loading import word_of
-
-# {a scenario that the correct orchestrator rules out: why}
-RULED_OUT = {
-    "figure-eight": "a new leader sends older entries together",
-    "old-match": "a new leader sends older entries together",
-    "winner-restarts": "the restarted node refuses the pre-vote",
-}
 
 
 def plan(nemesis, **options):
@@ -36,7 +32,7 @@ def coverage_of(result):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [scenario.name for scenario in SCENARIOS if scenario.name not in RULED_OUT])
+@pytest.mark.parametrize("name", [scenario.name for scenario in SCENARIOS])
 def test_the_correct_code_reaches_the_situation_and_passes(name):
     found = probe(plan(f"raft-{name}"))
     assert not found.findings
@@ -49,6 +45,7 @@ def test_the_correct_code_reaches_the_situation_and_passes(name):
     [
         ("voter-restarts", "vote-in-memory", "vote-not-durable"),
         ("shorter-log", "any-log", "vote-for-less"),
+        ("figure-eight", "figure-eight", "committed-old-term"),
         ("deposed-read", "local-reads", "read-unconfirmed"),
         ("late-ack", "old-answers", "read-unconfirmed"),
     ],
@@ -59,11 +56,10 @@ def test_a_scenario_shows_its_bug(name, mutant, anomaly):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", RULED_OUT)
-def test_a_scenario_that_is_ruled_out_does_not_pass_alone(name, tmp_path):
-    result = run_plan(plan(f"raft-{name}"), tmp_path)
+def test_a_scenario_that_is_not_tested_does_not_pass_alone(tmp_path):
+    result = run_plan(plan("raft-late-snapshot", snapshot_entries=50_000), tmp_path)
     assert result.validity is Validity.VACUOUS
-    assert f"is ruled out: {RULED_OUT[name]}" in coverage_of(result).summary
+    assert "is not tested: a follower that had missed 120 writes" in coverage_of(result).summary
 
 
 @pytest.mark.slow
@@ -71,7 +67,9 @@ def test_raft_plays_all_and_names_those_that_do_not_count(tmp_path):
     result = run_plan(Plan("append", ("raft",), 1, "simulator", rate=8, concurrency=3), tmp_path)
     assert result.validity is Validity.YES
     assert {step.target for step in result.schedule} == {scenario.name for scenario in SCENARIOS}
-    assert any("figure-eight, old-match do not count" in warning for warning in coverage_of(result).warnings)
+    assert any(
+        "late-snapshot does not count: is not tested" in warning for warning in coverage_of(result).warnings
+    )
 
 
 @pytest.mark.slow
@@ -148,6 +146,32 @@ def test_a_scenario_without_proof_never_passes_and_leaves_the_cluster_whole(scen
     assert result.validity is Validity.VACUOUS
     assert reason in coverage_of(result).summary
     assert next(verdict for verdict in result.verdicts if verdict.checker == "recovery").valid is Validity.YES
+
+
+def test_a_step_that_is_missed_for_the_first_time_earns_an_attempt_however_late():
+    miss = NotReached("a step")
+    assert fault._may_retry(miss, ["another step"], has_time=False)
+    assert not fault._may_retry(miss, ["a step"], has_time=False)
+    assert fault._may_retry(miss, ["a step"], has_time=True)
+
+
+def test_a_design_that_rules_a_case_out_must_show_that_twice():
+    miss = RuledOut("a reason", is_chance=True)
+    assert fault._may_retry(miss, [], has_time=False)
+    assert not fault._may_retry(miss, ["a reason"], has_time=True)
+
+
+@pytest.mark.parametrize(
+    ("not_promised", "problem", "has_disks"),
+    [((), None, True), ((), "there is no FUSE", False), (("power-off",), None, False)],
+)
+def test_a_scenario_gets_the_disks_that_it_prefers_only_if_they_are_allowed(
+    not_promised, problem, has_disks, monkeypatch
+):
+    monkeypatch.setattr(planning, "_problem_with_disks", lambda: problem)
+    nemesis = planning.with_disks_if_allowed(NEMESES["raft-voter-restarts"], not_promised, is_simulated=False)
+    assert ("disk" in nemesis.needs) == has_disks
+    assert "disk" not in NEMESES["raft-voter-restarts"].needs
 
 
 def test_a_scenario_must_be_async():
