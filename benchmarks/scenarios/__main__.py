@@ -91,11 +91,7 @@ def cases_of(part: str, only: Sequence[str], seed: int) -> Iterator[Case]:
         case "slow":
             yield Case(part, _store(part, SLOW_TIMERS))
         case "designs":
-            for number, design in enumerate(draw_designs(seed), 1):
-                if str(number) in only or not only:
-                    name = f"design-{number}"
-                    print(f"{name}:", *(f"{switch}={value}" for switch, value in design.items()), flush=True)
-                    yield Case(name, [f"--system={build_design(_fresh_folder(name), design)}"])
+            yield from _designs(only, seed)
         case "containers":
             os.environ["CGO_ENABLED"] = "0"  # The image has no C library.
             yield Case(part, _store(part, [], "clouds.py"))
@@ -115,6 +111,14 @@ def cases_of(part: str, only: Sequence[str], seed: int) -> Iterator[Case]:
                     has_bug = name != CORRECT
                     env = {black_box.MUTANT: name if has_bug else ""}
                     yield Case(f"{part}-{name}", [f"--system={black_box.__file__}"], has_bug, env)
+
+
+def _designs(only: Sequence[str], seed: int) -> Iterator[Case]:
+    for number, design in enumerate(draw_designs(seed), 1):
+        if str(number) in only or not only:
+            name = f"design-{number}"
+            print(f"{name}:", *(f"{switch}={value}" for switch, value in design.items()), flush=True)
+            yield Case(name, [f"--system={build_design(_fresh_folder(name), design)}"])
 
 
 def _store(name: str, edits: Sequence[Edit], file: str = "minikv.py") -> list[str]:
