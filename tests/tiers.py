@@ -28,6 +28,7 @@ AREAS = {
     ),
     "checkers": ("benchmarks", "checkers", "reports", "workloads"),
     "harness": (".", "clusters", "harness", "nemesis", "scripted"),
+    "raft": ("systems/designs",),
     "systems": ("systems",),
     "applications": ("applications", "truth"),
 }

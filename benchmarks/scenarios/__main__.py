@@ -106,11 +106,15 @@ def cases_of(part: str, only: Sequence[str], seed: int) -> Iterator[Case]:
                 if name in only or not only:
                     yield Case(name, store(name, edits), has_bug=True)
         case "black-box":
-            for name in (*SAFETY_BUGS, CORRECT):
-                if name in only or not only:
-                    has_bug = name != CORRECT
-                    env = {black_box.MUTANT: name if has_bug else ""}
-                    yield Case(f"{part}-{name}", [f"--system={black_box.__file__}"], has_bug, env)
+            yield from _black_boxes(only)
+
+
+def _black_boxes(only: Sequence[str]) -> Iterator[Case]:
+    for name in (*SAFETY_BUGS, CORRECT):
+        if name in only or not only:
+            has_bug = name != CORRECT
+            env = {black_box.MUTANT: name if has_bug else ""}
+            yield Case(f"black-box-{name}", [f"--system={black_box.__file__}"], has_bug, env)
 
 
 def _designs(only: Sequence[str], seed: int) -> Iterator[Case]:
