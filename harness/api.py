@@ -17,7 +17,9 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.network import HOSTS, machines_of_session, move_test, of_session
 from crosswind.harness.planning.plan import Plan, subject
 from crosswind.harness.run import RUNS, Result, run_plan
-from crosswind.reports.terminal.text import failure, mapping_lines
+from crosswind.reports.repeats import ABOUT_PASS_AFTER_STALL
+from crosswind.reports.terminal.repeats import repeat_lines
+from crosswind.reports.terminal.text import WIDTH, failure, mapping_lines
 from crosswind.reports.words import visible
 from crosswind.system.loading import Reference, load, word_of
 from crosswind.system.spelling import UNKNOWN as MISSPELLING_MARKER
@@ -129,8 +131,12 @@ def run(
 
     result = run_plan(plan, Path.cwd() / RUNS)
 
-    for line in mapping_lines(result.verdicts):
+    repeats = repeat_lines({plan.id: result.earlier_runs}, RUNS, WIDTH)
+    for line in (*mapping_lines(result.verdicts), *repeats):
         print(line, file=sys.stderr)
+    if result.validity is Validity.YES and result.earlier_runs:
+        # pytest shows the warnings of a test that has passed, but not its output.
+        warn([f"{plan.id}: {ABOUT_PASS_AFTER_STALL} It saw: {result.earlier_runs[0].reason}"])
     warnings = [warning for verdict in result.verdicts for warning in verdict.named_warnings]
     # A misspelled name may be the reason why the run fails, so the warnings about such names are shown in any case.
     warn(warning for warning in warnings if MISSPELLING_MARKER in warning)

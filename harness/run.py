@@ -19,6 +19,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from crosswind._bugs import FAILED_CHECKER, InternalError
 from crosswind._log import log, waiting_for
 from crosswind._stored_texts import CRASHED
@@ -45,6 +47,7 @@ from crosswind.reports.page.html import render
 from crosswind.reports.page.index import write_index
 from crosswind.reports.passing import conditions, situations_of
 from crosswind.reports.raft.times import times_of
+from crosswind.reports.repeats import EARLIER_RUNS, EarlierRun, has_stalled
 from crosswind.reports.secrets import hide_in
 from crosswind.reports.stored import record
 from crosswind.reports.stored.record import (
@@ -81,6 +84,7 @@ class Result:
     situations: how often the orchestrator met each hard situation, such as "a truncated log"
     write_gap:  its longest time without a successful write, which has `duration_ns`; None if no client wrote
     times: for a class with `raft`, how long its first election, its failovers and its replication took
+    earlier_runs: the runs that this one repeats automatically, each with its `ending` and its `reason`
     """
 
     plan: Plan
@@ -96,6 +100,7 @@ class Result:
     situations: dict[str, int] = field(default_factory=dict)
     write_gap: WriteGap | None = None
     times: Times | None = field(default=None, repr=False, kw_only=True)
+    earlier_runs: tuple[EarlierRun, ...] = field(default=(), repr=False, kw_only=True)
 
 
 class UnsavedViolationError(RecordError, AssertionError):
@@ -126,14 +131,14 @@ class UnsavedViolationError(RecordError, AssertionError):
 
 def again(plan: Plan, runs: Path, schedule: Sequence[Step] | None, tuning: object) -> Result:
     """Run a plan once with this schedule and, in the simulator, with this tuning."""
-    return _run_once(plan, runs, lambda progress: None, schedule, tuning)
+    return run_once(plan, runs, lambda progress: None, schedule, tuning)
 
 
 def run_plan(plan: Plan, runs: Path, show: Callable[[Progress], None] = lambda progress: None) -> Result:
     """Run a plan, judge it and write its report.
 
     The run is repeated once if the only undecided checks are time bounds, and a slow host is the reason.
-    Both runs are kept.
+    Both runs are kept, and the second tells what the first saw.
 
     Raises RecordError if the run cannot be saved, and KeyboardInterrupt after saving.
     Unless the verdict is "no", it also raises in these cases:
@@ -141,10 +146,36 @@ def run_plan(plan: Plan, runs: Path, show: Callable[[Progress], None] = lambda p
     - If an error ended the run of a user-defined system early, such as a bug in its client, it raises that error.
     """
     __tracebackhide__ = True
-    result = _run_once(plan, runs, show)
-    if only_time_undecided(result.verdicts):
-        result = _run_once(plan, runs, show)
-    return result
+    result = run_once(plan, runs, show)
+    if not is_first_stall(result):
+        return result
+    stall = as_earlier_run(result)
+    try:
+        return run_once(plan, runs, show, earlier_runs=(stall,))
+    except Exception as error:
+        report = os.path.relpath(result.directory / "report.html")
+        error.add_note(
+            f"This was a repeat. The first run was {stall.ending}: {stall.reason}\nits report: {report}"
+        )
+        raise
+
+
+def is_first_stall(result: Result) -> bool:
+    """Return whether a run earns the one repeat that a slow host gets."""
+    return only_time_undecided(result.verdicts) and not has_stalled(result.earlier_runs)
+
+
+def as_earlier_run(result: Result) -> EarlierRun:
+    """Return what a run that is about to be repeated has seen."""
+    reasons = [
+        words.readable(verdict.summary) for verdict in result.verdicts if verdict.valid is result.validity
+    ]
+    return EarlierRun(
+        run=result.directory.name,
+        ending=words.OUTCOME[result.validity],
+        reason="; ".join(dict.fromkeys(reasons)),
+        is_stall=only_time_undecided(result.verdicts),
+    )
 
 
 def only_time_undecided(verdicts: Sequence[Verdict]) -> bool:
@@ -157,12 +188,14 @@ def only_time_undecided(verdicts: Sequence[Verdict]) -> bool:
     )
 
 
-def _run_once(
+def run_once(
     plan: Plan,
     runs: Path,
     show: Callable[[Progress], None],
     schedule: Sequence[Step] | None = None,
     tuning: object = None,
+    *,
+    earlier_runs: Sequence[EarlierRun] = (),
 ) -> Result:
     """Run a plan once: in this process, or in a child process if the run needs network namespaces of its own."""
     __tracebackhide__ = True
@@ -170,7 +203,7 @@ def _run_once(
     def run_in_this_process() -> Result:
         __tracebackhide__ = True
         with internal_errors_named():
-            return run_and_report(plan, runs, show, schedule, tuning)
+            return run_and_report(plan, runs, show, schedule, tuning, earlier_runs)
 
     # A run on HOSTS needs network namespaces, so it normally runs in a child process. There is one exception.
     # `plan.references` are the objects that a test has passed, and they may share state with the test. A run with such
@@ -193,14 +226,19 @@ def _run_once(
 
 
 def run_and_report(
-    plan: Plan, runs: Path, show: Callable[[Progress], None], schedule: Sequence[Step] | None, tuning: object
+    plan: Plan,
+    runs: Path,
+    show: Callable[[Progress], None],
+    schedule: Sequence[Step] | None,
+    tuning: object,
+    earlier_runs: Sequence[EarlierRun] = (),
 ) -> Result:
     """Run a plan in this process, save and judge the run, and write its report."""
     __tracebackhide__ = True
     directory = RunDirectory.create(runs, plan.id)
     with answering_sigquit(), kept_in(directory.path):
         log.info("run %s, in %s", plan.id, directory.path)
-        run = _RunInProgress(plan, directory, show, schedule)
+        run = _RunInProgress(plan, directory, show, schedule, earlier_runs)
         if plan.leave_running:
             run.trial.before_stop = partial(_leave_running_if_failed, run, runs)
         started_ns = time.monotonic_ns()
@@ -232,6 +270,7 @@ def run_and_report(
         situations=situations_of(judged_run),
         write_gap=longest_write_gap(measure(judged_run.history)),
         times=times_of(judged_run),
+        earlier_runs=tuple(earlier_runs),
     )
 
 
@@ -401,8 +440,10 @@ class _RunInProgress:
         directory: RunDirectory,
         show: Callable[[Progress], None],
         schedule: Sequence[Step] | None,
+        earlier_runs: Sequence[EarlierRun] = (),
     ) -> None:
         self.directory = directory
+        self._earlier_runs = list(earlier_runs)
         self._clock = system_under_test(plan).clock(plan)
         self.trial = Trial(plan, self._clock, self._on_progress, schedule)
         self._has_given_schedule = schedule is not None
@@ -547,6 +588,7 @@ class _RunInProgress:
     def _metadata(self, status: str) -> dict[str, Any]:
         """Return the contents of run.json."""
         trial = self.trial
+        repeats = {EARLIER_RUNS: msgspec.to_builtins(self._earlier_runs)} if self._earlier_runs else {}
         return {
             "status": status,
             "plan": trial.plan.to_json(),
@@ -560,4 +602,5 @@ class _RunInProgress:
             "host": self._host,
             "pid": os.getpid(),
             "facts": trial.facts,
+            **repeats,
         }

@@ -17,7 +17,7 @@ from crosswind.reports import isolation, points, words
 from crosswind.reports.context import Loss, faults_at, faults_during, leaders, loss_of
 from crosswind.reports.measure import Measured
 from crosswind.reports.raft.clues import explain
-from crosswind.reports.raft.lessons import lesson_of
+from crosswind.reports.raft.lessons import is_users_raft, lesson_in, lesson_of, with_section
 from crosswind.reports.raft.sequence import Step, steps_of
 from crosswind.reports.raft.stalls import USUAL_CAUSES
 from crosswind.reports.rows import (
@@ -145,7 +145,7 @@ class RunFinding:
     def seen_by_clients(self) -> Consequence | None:
         """Return the first consequence that the clients' operations alone show."""
         effects = (effect for effect in self.consequences if not lesson_of(effect.anomaly))
-        return next((effect for effect in effects if effect.anomaly.ops), None)
+        return next((effect for effect in effects if effect.is_seen_by_clients), None)
 
     @property
     def point(self) -> str:
@@ -205,6 +205,16 @@ class Consequence:
     checker: str
     anomaly: Anomaly
     at: str
+    rule: str = ""
+
+    @property
+    def is_seen_by_clients(self) -> bool:
+        """Return whether it is a wrong answer to a client, as opposed to a stall or to something between the nodes."""
+        return bool(self.anomaly.ops) and _layer(self.checker, self.anomaly) is not _Layer.TIMING
+
+    @property
+    def message(self) -> str:
+        return words.readable(_LOG_POSITION.sub("", self.anomaly.message))
 
 
 def find(measured: Measured, verdicts: Sequence[Verdict]) -> list[RunFinding]:
@@ -224,7 +234,12 @@ def find(measured: Measured, verdicts: Sequence[Verdict]) -> list[RunFinding]:
     for number, (cause, consequences) in enumerate(groups, 1):
         finding = _finding(measured, number, cause.verdict, cause.anomaly)
         finding.consequences = [
-            Consequence(report.verdict.checker, report.anomaly, _when(measured, report.anomaly))
+            Consequence(
+                report.verdict.checker,
+                report.anomaly,
+                _when(measured, report.anomaly),
+                _rule(measured, report.verdict, report.anomaly),
+            )
             for report in sorted(consequences, key=lambda report: time_of(report.anomaly))
         ]
         findings.append(finding)
@@ -237,7 +252,10 @@ def _in_causal_order(measured: Measured, verdicts: Sequence[Verdict]) -> list[_R
     nodes_failed = any(_layer(verdict.checker, anomaly) is _Layer.NODES for verdict, anomaly in anomalies)
     reports = []
     for verdict, anomaly in anomalies:
-        visible_ns = _visible_ns(measured, verdict.checker, anomaly, nodes_failed=nodes_failed)
+        if is_users_raft(measured.history) and anomaly.ops:
+            visible_ns = _seen_ns(measured.of(verdict.workload), verdict.checker, anomaly)
+        else:
+            visible_ns = _visible_ns(measured, verdict.checker, anomaly, nodes_failed=nodes_failed)
         reports.append(_Reported(verdict, anomaly, _layer(verdict.checker, anomaly), visible_ns))
     # Violations of time bounds come last. The others are sorted by when they became visible, and then by their layer.
     reports.sort(
@@ -250,6 +268,15 @@ def _in_causal_order(measured: Measured, verdicts: Sequence[Verdict]) -> list[_R
     )
     _put_root_first(reports)
     return reports
+
+
+def _seen_ns(measured: Measured, checker: str, anomaly: Anomaly) -> float:
+    """Return when the clients of a user's Raft had seen an anomaly. Only an earlier violation can explain it."""
+    if loss := loss_of(measured, checker, cited(anomaly)):
+        return loss.end_ns
+    # An operation without an answer ends at its timeout, and shows nothing by that.
+    answers = [call.completion for call in calls_named(measured, cited(anomaly)) if call.type != "info"]
+    return max((answer.time_ns for answer in answers if answer), default=time_of(anomaly))
 
 
 def _visible_ns(measured: Measured, checker: str, anomaly: Anomaly, *, nodes_failed: bool) -> float:
@@ -319,8 +346,9 @@ def _explains(cause: _Reported, effect: _Reported) -> bool:
     # Anomalies in data never explain those of another workload. A stuck node is one finding for all workloads.
     if cause.verdict.workload != effect.verdict.workload and effect.layer is not _Layer.TIMING:
         return False
-    # What a client saw cannot make a node break one of Raft's rules.
-    if cause.anomaly.ops and not effect.anomaly.ops and lesson_of(effect.anomaly):
+    # Neither what a client saw nor a replica's state can make a node break one of Raft's rules.
+    is_symptom = cause.anomaly.ops or cause.anomaly.kind == REPLICAS_DIFFER
+    if is_symptom and not effect.anomaly.ops and lesson_of(effect.anomaly):
         return False
     # Nothing is known about what a user's check depends on.
     involves_user_check = FAILED_CHECK in (cause.anomaly.kind, effect.anomaly.kind)
@@ -352,22 +380,19 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         # that last read to the end.
         rows.sort(key=lambda row: row.start_ns < loss.start_ns)
 
-    lesson = lesson_of(anomaly)
+    lesson = lesson_in(measured.history, anomaly)
     proof: Sequence[Step] = ()
     causes: Sequence[str] = ()
     if lesson:
-        proof, causes = explain(measured, anomaly, lesson)
+        proof, causes = explain(measured, cited(anomaly), lesson)
     elif cause := stored_cause(anomaly):
         proof = steps_of(measured, anomaly)
         causes = USUAL_CAUSES.get(cause.pattern, ())
-    rule = rule_of(verdict, anomaly)
-    if verdict.workload:
-        rule += f" (workload {verdict.workload})"
     return RunFinding(
         number=number,
         checker=verdict.checker,
         anomaly=anomaly,
-        rule=rule,
+        rule=_rule(measured, verdict, anomaly),
         time_ns=time_ns,
         at="" if time_ns is None else measured.at(time_ns),
         nodes=[words.compact(node) for node in nodes],
@@ -382,6 +407,13 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         proof=proof,
         causes=causes,
     )
+
+
+def _rule(measured: Measured, verdict: Verdict, anomaly: Anomaly) -> str:
+    rule = rule_of(verdict, anomaly)
+    if is_users_raft(measured.history):
+        rule = with_section(rule)
+    return f"{rule} (workload {verdict.workload})" if verdict.workload else rule
 
 
 def cited(anomaly: Anomaly) -> Anomaly:

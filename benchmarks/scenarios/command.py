@@ -16,7 +16,7 @@ from pathlib import Path
 import psutil
 
 from crosswind.reports.stored.record import RUNS
-from crosswind.reports.topics import NOT_RUN, SKIPPED, Outcome, by_rule, read_outcomes
+from crosswind.reports.topics import NOT_RUN, Outcome, by_rule, read_outcomes
 
 # Reading the memory of a hundred processes takes CPU from them, so it is done seldom.
 _SAMPLE_S = 5.0
@@ -52,9 +52,9 @@ class Measurement:
         lines += [
             f"{outcome.name}: {outcome.ending}, {outcome.reason}"
             for outcome in self.outcomes
-            if outcome.ending not in ("PASS", "FAIL", SKIPPED, NOT_RUN)
+            if outcome.ending not in ("PASS", "FAIL", NOT_RUN) and not outcome.is_skipped
         ]
-        if skipped := [outcome.name for outcome in self.outcomes if outcome.ending == SKIPPED]:
+        if skipped := [outcome.name for outcome in self.outcomes if outcome.is_skipped]:
             lines.append(f"skipped: {', '.join(skipped)}")
         return "\n    ".join(lines)
 

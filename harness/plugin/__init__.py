@@ -15,13 +15,15 @@ from collections.abc import Generator
 import pytest
 
 from crosswind._bugs import EXIT_INTERNAL, InternalError
-from crosswind.harness.defaults import FLAGS, MARK, SESSION, variable
+from crosswind.harness.defaults import FLAGS, MARK, SESSION, flag, variable
 from crosswind.harness.plugin import moving, sharing
 from crosswind.harness.plugin.last_failed import failed_before
+from crosswind.harness.plugin.marker import asks_for_runs
 from crosswind.harness.plugin.options import OPTIONS, add_options, given, names_system, selection
 
 # The names of the options that the command line spelled as --NAME, and that were rewritten to --crosswind-NAME.
 _REWRITTEN = pytest.StashKey[list[str]]()
+_PARSER = pytest.StashKey[pytest.Parser]()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -31,8 +33,9 @@ def pytest_load_initial_conftests(
     """Add the flags after all other plugins and the initial conftest files have added theirs."""
     result = yield
     for_help = bool(getattr(early_config.known_args_namespace, "help", False))
+    early_config.stash[_PARSER] = parser
     sharing.give_way(parser)
-    add_options(parser, for_help=for_help)
+    add_options(parser, for_help=for_help and sharing.defined_flags(parser) is not None)
     early_config.stash[_REWRITTEN] = [] if for_help else sharing.rewrite(parser, args)
     return result
 
@@ -43,7 +46,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
     Without Crosswind, pytest would reject that flag. Crosswind must not silently treat it as its own flag.
     """
-    sharing.give_way(config._parser)
+    if _PARSER not in config.stash:  # A conftest.py has loaded this plugin, after the flags were parsed.
+        return
+    sharing.give_way(config.stash[_PARSER])
     # `_REWRITTEN` lists the flags on the command line that Crosswind has treated as its own. `FLAGS` lists the flags
     # that have turned out to belong to the project. So Crosswind has taken a flag by mistake if it is in both.
     clashing = [name for name in config.stash.get(_REWRITTEN, []) if name in FLAGS]
@@ -90,6 +95,16 @@ def pytest_configure(config: pytest.Config) -> None:
         raise
     except Exception as error:
         pytest.exit(f"crosswind: {InternalError.of(error)}", EXIT_INTERNAL)
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    """Say why the tests of a class are missing, if the project has a marker of its own with their marker's name."""
+    if not asks_for_runs(config.option.markexpr) or not config.getini("crosswind_system"):
+        return []
+    if config.pluginmanager.has_plugin("crosswind-runs"):
+        return []
+    system = f"{flag('system')}={config.getini('crosswind_system')}"
+    return [f"crosswind: no test is added, since the project has its own marker `{MARK}`; add {system}"]
 
 
 @pytest.hookimpl(wrapper=True)
@@ -144,12 +159,12 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
 
 
 def _wants_runs(config: pytest.Config) -> bool:
-    """Return whether the command line asks for runs: by a flag, by `-m nemesis`, or by `--lf` after a run failed.
+    """Return whether the command line asks for runs: by a flag, by `-m`, or by `--lf` after a run failed.
 
     If the project has its own marker named `nemesis`, only flags count.
     """
     if given(config):
         return True
-    if config.option.markexpr == MARK:
+    if asks_for_runs(config.option.markexpr):
         return not sharing.has_own_marker(config)
     return bool(config.getoption("lf", False)) and bool(failed_before(config))

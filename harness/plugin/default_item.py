@@ -15,15 +15,19 @@ from crosswind.harness.blame import internal_errors_named
 from crosswind.harness.planning.default_tests import NO_FAULT, DefaultTest, LeftOut
 from crosswind.harness.plugin.admission import admitted
 from crosswind.harness.plugin.items import Item, RunItem
-from crosswind.harness.run import Result
+from crosswind.harness.run import Result, as_earlier_run, is_first_stall, run_once
 from crosswind.reports import words
+from crosswind.reports.repeats import EarlierRun, marked
 from crosswind.reports.secrets import hide
 from crosswind.reports.stored.record import Run, skim
-from crosswind.reports.terminal.text import findings_of
+from crosswind.reports.terminal.text import explanation, findings_of
 from crosswind.reports.topics import CANNOT_HAPPEN, NOT_TESTED, Outcome, violations_of
+from crosswind.reports.undecided import minor_warnings, undecided_in
 
 # The property of a test's report that has its `Outcome`, as JSON.
 OUTCOME = "crosswind-outcome"
+# The property with the runs that were repeated, as JSON. The last one of this name counts.
+EARLIER_RUNS = "crosswind-earlier-runs"
 # Once this file is in the folder that all workers share, no test begins.
 STOPPED = "stopped"
 # A test whose run shows nothing, for example after split votes, gets a new cluster. Each run is judged in full, so this
@@ -32,12 +36,14 @@ MAX_RUNS = 4
 
 
 class DefaultItem(RunItem):
-    """A run that is repeated if it was vacuous, and skipped if its case cannot happen or cannot be tested."""
+    """A run that is repeated if it was vacuous or the host was slow, and skipped if its case is out of reach."""
 
     def __init__(self, *, test: DefaultTest, live: Path, **others: Any) -> None:
         super().__init__(plan=test.plan, live=live, **others)
         self.extra_keyword_matches.update((test.name, test.topic))
         self._test = test
+        self._earlier_runs: list[EarlierRun] = []
+        self._minor_warnings: set[str] = set()
         self._stopped = live / STOPPED
         # The test without a fault locks this file while it runs, and writes to it if the system does not work at all.
         self._basis = live / f"basis-{zlib.crc32(test.plan.system.encode())}"
@@ -58,29 +64,43 @@ class DefaultItem(RunItem):
 
     def _run_until_decided(self, runs: Path) -> Result:
         __tracebackhide__ = True
-        earlier_reasons = []
-        for _ in range(MAX_RUNS):
-            result = self._run_as_basis(runs) if self._test.name == NO_FAULT else self._run_on_basis(runs)
+        self._earlier_runs = []
+        while True:
+            try:
+                result = self._run_as_basis(runs) if self._test.name == NO_FAULT else self._run_on_basis(runs)
+            finally:
+                # The screen shows the earlier runs even if this one ends with an error.
+                self.user_properties.append((EARLIER_RUNS, msgspec.json.encode(self._earlier_runs).decode()))
             with internal_errors_named():
                 outcome = outcome_of(self._test, result)
-            if outcome.is_skipped or not _lacks_only_luck(result) or self._stopped.exists():
+            if outcome.is_skipped or not _earns_repeat(result) or self._stopped.exists():
                 break
-            earlier_reasons.append(outcome.reason)
-        if earlier_reasons and result.validity is Validity.YES:
-            repetition = f"on cluster {len(earlier_reasons) + 1}, after a vacuous run: {earlier_reasons[-1]}"
-            reason = f"{outcome.reason}; {repetition}" if outcome.reason else repetition
-            outcome = msgspec.structs.replace(outcome, reason=reason)
+            earlier = as_earlier_run(result)
+            if not earlier.is_stall:  # The outcome names the step that was missed.
+                earlier = msgspec.structs.replace(earlier, reason=outcome.reason)
+            self._earlier_runs.append(earlier)
+
         _record(self, outcome)
         if outcome.is_skipped:
             pytest.skip(f"{outcome.ending}: {outcome.reason}")
+        self._minor_warnings = minor_warnings(skim(result.directory))
         return result
+
+    def execute(self, root: Path) -> tuple[dict[str, Any], str | None]:
+        __tracebackhide__ = True
+        row, failure_report = super().execute(root)
+        return row | {"minor_warnings": sorted(self._minor_warnings)}, failure_report
+
+    def _run_once(self, runs: Path) -> Result:
+        __tracebackhide__ = True
+        return run_once(self._plan, runs, self._publisher.show, earlier_runs=self._earlier_runs)
 
     def _run_as_basis(self, runs: Path) -> Result:
         __tracebackhide__ = True
         with self._basis.open("a") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             try:
-                return super().run(runs)
+                return self._run_once(runs)
             except Exception:
                 file.write("failed")
                 file.flush()
@@ -92,7 +112,7 @@ class DefaultItem(RunItem):
     def _run_on_basis(self, runs: Path) -> Result:
         __tracebackhide__ = True
         try:
-            return super().run(runs)
+            return self._run_once(runs)
         except Exception:
             # Another worker may be about to report the same error, without a fault.
             with self._basis.open("a") as file:
@@ -121,24 +141,29 @@ class LeftOutItem(Item):
 
 def outcome_of(test: DefaultTest, result: Result) -> Outcome:
     """Return how a test has ended. Raises RecordError."""
+    run = skim(result.directory)
     outcome = Outcome(
         test.name,
         test.sentence,
         test.topic,
-        words.OUTCOME[result.validity],
+        marked(words.OUTCOME[result.validity], result.earlier_runs),
         run=result.directory.name,
         duration_s=result.duration_s,
+        earlier_runs=result.earlier_runs,
+        undecided=undecided_in(run),
     )
     if result.validity is Validity.YES:
         if any(verdict.evidence.get("lacks_snapshot") for verdict in result.verdicts):
             return msgspec.structs.replace(outcome, reason="only from the log, since no snapshot was seen")
         return outcome
 
-    run = skim(result.directory)
     if result.validity is Validity.NO:
-        _, findings = findings_of(run)
+        measured, findings = findings_of(run)
+        violations = violations_of(
+            findings, lambda finding: list(map(hide, explanation(run, measured, finding)))
+        )
         command, _ = words.reproduction(run.meta)
-        return msgspec.structs.replace(outcome, violations=violations_of(findings), command=hide(command))
+        return msgspec.structs.replace(outcome, violations=violations, command=hide(command))
 
     reason = next(verdict.summary for verdict in result.verdicts if verdict.valid is result.validity)
     if result.validity is Validity.VACUOUS:
@@ -148,6 +173,11 @@ def outcome_of(test: DefaultTest, result: Result) -> Outcome:
         if step := _evidence(run, "not_reached"):
             reason = f"did not reach the step: {step}"
     return msgspec.structs.replace(outcome, reason=hide(words.readable(reason)))
+
+
+def _earns_repeat(result: Result) -> bool:
+    vacuous_count = 1 + sum(not earlier.is_stall for earlier in result.earlier_runs)
+    return is_first_stall(result) or (_lacks_only_luck(result) and vacuous_count < MAX_RUNS)
 
 
 def _lacks_only_luck(result: Result) -> bool:

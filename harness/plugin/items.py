@@ -7,6 +7,7 @@ import traceback
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from crosswind._bugs import InternalError
@@ -16,7 +17,9 @@ from crosswind.harness.errors import RehearsalError
 from crosswind.harness.planning.plan import SIMULATOR, Plan
 from crosswind.harness.plugin.live import Publisher
 from crosswind.harness.run import RUNS, Result, run_plan
+from crosswind.reports import words
 from crosswind.reports.passing import guarantees
+from crosswind.reports.repeats import marked
 from crosswind.reports.secrets import hide
 from crosswind.reports.stored.record import LATEST, RecordError
 from crosswind.reports.terminal.text import failure, mapping_lines
@@ -129,6 +132,8 @@ def _row(result: Result, root: Path) -> dict[str, Any]:
         "network": f"ssh ({result.plan.ssh})" if result.plan.ssh else result.plan.network,
         "local_store": result.plan.needs_store and result.plan.cluster == "local",
         "verdict": result.validity.value,
+        "ending": marked(words.OUTCOME[result.validity], result.earlier_runs),
+        "earlier_runs": msgspec.to_builtins(list(result.earlier_runs)),
         "warnings": [warning for verdict in result.verdicts for warning in verdict.named_warnings],
         "mapping": mapping_lines(result.verdicts),
         "conditions": result.conditions,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import threading
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TextIO
 
@@ -21,6 +22,8 @@ TERMINAL_INTERVAL_S = 1.0
 PLAIN_INTERVAL_S = 30.0
 BETWEEN = "  |  "
 _MAX_ABREAST = 4
+_MIN_RUN_WIDTH = 20
+_PLAIN_WIDTH = 160
 DOT = " · "
 
 
@@ -78,10 +81,30 @@ class Publisher:
         self._path.unlink(missing_ok=True)
 
 
-class Board:
-    """Shows the folder's lines on a stream, from its own thread, until closed."""
+@dataclass
+class Tally:
+    """How far a session of many tests has come."""
 
-    def __init__(self, folder: Path, stream: TextIO, *, is_terminal: bool) -> None:
+    total: int = 0
+    done: int = 0
+    failed: int = 0
+
+    def describe(self, running: list[str], width: int) -> str:
+        """Return the session's one line. running: the lines of its runs. A single run is shown too, if it fits"""
+        counts = f"{self.done} of {self.total} tests done, {self.failed} failed, {len(running)} running"
+        room = width - len(counts) - len(BETWEEN)
+        if len(running) == 1 and room >= _MIN_RUN_WIDTH:
+            return f"{counts}{BETWEEN}{_shortened(running[0], room)}"
+        return counts
+
+
+class Board:
+    """Shows the folder's lines on a stream, from its own thread, until closed. With a tally, it shows that."""
+
+    def __init__(
+        self, folder: Path, stream: TextIO, *, is_terminal: bool, tally: Tally | None = None
+    ) -> None:
+        self._tally = tally
         self._folder = folder
         self._stream = stream
         self._is_terminal = is_terminal
@@ -104,6 +127,10 @@ class Board:
         while not self._closing.wait(interval_s):
             texts = map(_read, sorted(self._folder.glob("*.txt")))
             lines = [text for text in texts if text]
+            if lines and self._tally is not None:
+                lines = [
+                    self._tally.describe(lines, self._status.width if self._is_terminal else _PLAIN_WIDTH)
+                ]
             if lines and self._is_terminal:
                 self._status.show(abreast(lines, self._status.width))
             elif lines:

@@ -102,9 +102,14 @@ class Outside:
         env[VARIABLE] = json.dumps([str(item.path), _names(item), str(folder)])
         (folder / REPORTS).touch()
 
+        arguments = list(map(str, config.invocation_params.args))
+        end_of_flags = arguments.index("--") if "--" in arguments else len(arguments)
+        # The cache belongs to this pytest.
+        arguments.insert(end_of_flags, f"--override-ini=cache_dir={folder / 'cache'}")
+
         with (folder / "output").open("w+", errors="replace") as output:
             exit_code = execute(
-                [sys.executable, "-m", "pytest", *map(str, config.invocation_params.args)],
+                [sys.executable, "-m", "pytest", *arguments],
                 env,
                 cwd=config.invocation_params.dir,
                 stdout=None if config.getoption("capture", "no") == "no" else output,
@@ -138,7 +143,6 @@ class Inside:
         # Workers, the debugger and the session's files belong to the pytest outside.
         vars(config.option).update(numprocesses=0, dist="no", tx=[], usepdb=False, trace=False, pyargs=False)
         vars(config.option).update(xmlpath=None, basetemp=Path(folder, "tmp"), lf=False, cacheclear=False)
-        config._inicache["cache_dir"] = str(Path(folder, "cache"))
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None, None, None]:

@@ -21,10 +21,22 @@ from crosswind.harness.plugin.options import OPTIONS
 _MARKED = re.compile(rf"\bmark\.{MARK}\b".encode())
 
 
+def defined_flags(parser: pytest.Parser) -> set[str] | None:
+    """Return the flags of pytest, the project and all plugins, or None if this version of pytest does not tell.
+
+    pytest has no public list of them. Without it, the project still keeps its flags, because `rewrite` takes only
+    what pytest's parser leaves.
+    """
+    try:
+        groups = [parser._anonymous, *parser._groups]
+        return {flag for group in groups for option in group.options for flag in option.names()}
+    except (AttributeError, TypeError):
+        return None
+
+
 def give_way(parser: pytest.Parser) -> None:
     """Switch to the spelling --crosswind-NAME for each flag whose --NAME is taken by the project or another plugin."""
-    groups = [parser._anonymous, *parser._groups]
-    taken = {flag for group in groups for option in group.options for flag in option.names()}
+    taken = defined_flags(parser) or set()
     FLAGS.clear()
     FLAGS.update({option.name: option.long_flag for option in OPTIONS if f"--{option.name}" in taken})
 

@@ -11,12 +11,15 @@ from typing import Any
 import msgspec
 import pytest
 
+from crosswind.checkers.words import count
 from crosswind.harness.planning.default_tests import DefaultTest, LeftOut
-from crosswind.harness.plugin.default_item import OUTCOME, STOPPED
+from crosswind.harness.plugin.default_item import EARLIER_RUNS, OUTCOME, STOPPED
 from crosswind.harness.plugin.items import REASON
 from crosswind.harness.run import RUNS
 from crosswind.reports.page.index import write_index
-from crosswind.reports.terminal.topics import rule_lines, topic_lines
+from crosswind.reports.repeats import EarlierRun
+from crosswind.reports.terminal.repeats import repeat_lines
+from crosswind.reports.terminal.topics import limit_lines, rule_lines, topic_lines
 from crosswind.reports.topics import ERROR, NOT_RUN, Outcome, by_rule, write_outcomes
 
 
@@ -52,6 +55,10 @@ class Topics:
         elif report.failed:
             reason = properties.get(REASON, "its worker has crashed")
             self._outcomes[report.nodeid] = msgspec.structs.replace(planned, ending=ERROR, reason=reason)
+        if EARLIER_RUNS in properties:
+            earlier_runs = msgspec.json.decode(properties[EARLIER_RUNS], type=tuple[EarlierRun, ...])
+            outcome = self._outcomes[report.nodeid]
+            self._outcomes[report.nodeid] = msgspec.structs.replace(outcome, earlier_runs=earlier_runs)
 
         if report.failed:
             self._failure_count += 1
@@ -71,30 +78,42 @@ class Topics:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_terminal_summary(self, terminalreporter: Any) -> Generator[None, object, object]:
-        """Let pytest print one failure for each broken rule, and then print the screen."""
-        outcomes = list(self._outcomes.values())
+        """Print the screen after pytest's own summary, with the findings last.
+
+        Without -v, pytest does not print the tests that have broken a rule, since the findings show each rule once.
+        """
         failures = terminalreporter.stats.get("failed", [])
         all_failures = list(failures)
         if self._config.option.verbose <= 0:
-            examples = [broken.tests[0] for broken in by_rule(outcomes)]
-            repetitions = {
-                node_id
-                for node_id, outcome in self._outcomes.items()
-                if outcome.violations and outcome not in examples
-            }
-            failures[:] = [report for report in failures if report.nodeid not in repetitions]
+            shown = {node_id for node_id, outcome in self._outcomes.items() if outcome.violations}
+            failures[:] = [report for report in failures if report.nodeid not in shown]
         try:
             result = yield
         finally:
             failures[:] = all_failures
 
         if self._has_results:
-            terminalreporter.section("your Raft, by topic")
-            width = terminalreporter._tw.fullwidth
-            table = topic_lines(outcomes, width, colour=terminalreporter.hasmarkup)
-            for line in (*table, *rule_lines(outcomes, width), "", self._index_line):
-                terminalreporter.write_line(line)
+            self._write_screen(terminalreporter)
         return result
+
+    def _write_screen(self, reporter: Any) -> None:
+        outcomes = list(self._outcomes.values())
+        width = self._config.get_terminal_writer().fullwidth
+        runs = Path(os.path.relpath(self._config.rootpath / RUNS))
+        reporter.section("your Raft, by topic")
+        for line in (
+            *topic_lines(outcomes, width, colour=reporter.hasmarkup),
+            *repeat_lines({outcome.name: outcome.earlier_runs for outcome in outcomes}, runs, width),
+            *limit_lines(outcomes, width),
+            "",
+            self._index_line,
+        ):
+            reporter.write_line(line)
+
+        if rules := by_rule(outcomes):
+            reporter.section(count(len(rules), "broken rule"), red=True, bold=True)
+            for line in rule_lines(outcomes, width, runs=runs, colour=reporter.hasmarkup):
+                reporter.write_line(line)
 
     @property
     def _has_results(self) -> bool:

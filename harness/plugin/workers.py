@@ -64,12 +64,14 @@ class InOrder(LoadScheduling):  # type: ignore[misc]
 
     def schedule(self) -> None:
         if self.collection is None:
-            if not self._check_nodes_have_same_collection():
+            first, *others = self.node2collection.values()
+            if any(other != first for other in others):
+                super().schedule()  # It reports the difference, and runs nothing.
                 return
-            self.collection = list(next(iter(self.node2collection.values())))
+            self.collection = list(first)
             self.pending[:] = range(len(self.collection))
             for node in self.nodes:
-                self._send_tests(node, 1)
+                self._deal(node, 1)
         for node in self.nodes:
             self.check_schedule(node)
 
@@ -77,6 +79,12 @@ class InOrder(LoadScheduling):  # type: ignore[misc]
         if node.shutting_down:
             return
         # A worker begins a test only once it knows the next one, or that there is none.
-        self._send_tests(node, max(0, 2 - len(self.node2pending[node])))
+        self._deal(node, max(0, 2 - len(self.node2pending[node])))
         if not self.pending:
             node.shutdown()
+
+    def _deal(self, node: WorkerController, count: int) -> None:
+        if indices := self.pending[:count]:
+            del self.pending[:count]
+            self.node2pending[node].extend(indices)
+            node.send_runtest_some(indices)

@@ -186,8 +186,8 @@ class Failure(Struct, frozen=True):
     @property
     def source(self) -> tuple[str, str, bool]:
         """Return what the failures of a run share if they count as one finding."""
-        # Once one of Raft's rules is broken, the others fall too. A stale read needs no broken rule.
-        if self.proof and self.kind != "stale-read":
+        # Once one of Raft's rules is broken, the others fall too. A stale read or a wrong state needs none.
+        if self.proof and self.kind not in ("stale-read", "reads-go-back", "replicas-differ"):
             return "", "raft", self.is_fault_free
         return self.workload, self.checker, self.is_fault_free
 

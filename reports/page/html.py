@@ -14,7 +14,7 @@ from markupsafe import Markup
 
 from crosswind.checkers.formats.bulk import collector_paused
 from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
-from crosswind.checkers.raft.messages.verdicts import MAPPING, mapping_of
+from crosswind.checkers.raft.messages.verdicts import MAPPING, OPEN_QUESTIONS, mapping_of
 from crosswind.checkers.runs.progress import has_leaders
 from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.checkers.words import count
@@ -36,6 +36,7 @@ from crosswind.reports.page.template import page_of
 from crosswind.reports.raft.sequence import NOTATION
 from crosswind.reports.raft.threads import threads_of
 from crosswind.reports.raft.times import time_rows, times_of
+from crosswind.reports.repeats import earlier_runs_of, marked
 from crosswind.reports.rows import Row
 from crosswind.reports.rules import FAILED_CHECK
 from crosswind.reports.spans import fault_end_ns, leader_changes
@@ -90,6 +91,8 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         not_simulated=environment.NOT_SIMULATED,
         figures=list(_figures(run, measured)),
         reproduction=words.reproduction(run.meta),
+        earlier_runs=earlier_runs_of(run.meta),
+        marked=marked,
         problem=measured.problem,
         findings=findings,
         anomalies=counted(verdicts),
@@ -299,7 +302,11 @@ def _dict(value: Any) -> dict[str, Any]:
 def _evidence(verdict: Verdict) -> list[tuple[str, str]]:
     """Return a verdict's evidence as texts, such as ("bound", "15 s") for {"bound_s": 15}."""
     evidence = {name: value for name, value in verdict.evidence.items() if value not in (None, "", [], {})}
-    return [words.figure(name, value) for name, value in evidence.items() if name not in ("own", MAPPING)]
+    return [
+        words.figure(name, value)
+        for name, value in evidence.items()
+        if name not in ("own", MAPPING, OPEN_QUESTIONS)
+    ]
 
 
 def _faults(measured: Measured) -> Iterator[dict[str, Any]]:

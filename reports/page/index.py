@@ -17,8 +17,15 @@ from crosswind.checkers.verdict import Validity
 from crosswind.reports import words
 from crosswind.reports.page.template import page_of
 from crosswind.reports.passing import describe_situations
+from crosswind.reports.repeats import (
+    ABOUT_PASS_AFTER_STALL,
+    PASS_AFTER_STALL,
+    EarlierRun,
+    earlier_runs_of,
+    marked,
+)
 from crosswind.reports.stored.record import INDEX, SITUATIONS
-from crosswind.reports.topics import VALIDITIES, by_rule, by_topic, read_outcomes
+from crosswind.reports.topics import VALIDITIES, by_question, by_rule, by_topic, not_tested, read_outcomes
 
 # results.json begins with the verdict, so the rest of it need not be read.
 _VERDICT = re.compile(rb'"valid": "([a-z]+)"')
@@ -37,6 +44,11 @@ class IndexEntry:
     began: str
     link: str
     situations: dict[str, str] = field(default_factory=dict)
+    earlier_runs: tuple[EarlierRun, ...] = ()
+
+    @property
+    def ending(self) -> str:
+        return marked(words.OUTCOME[self.validity], self.earlier_runs) if self.validity else "no verdict"
 
 
 def write_index(runs: Path) -> Path:
@@ -47,6 +59,10 @@ def write_index(runs: Path) -> Path:
         entries=list_runs(runs),
         topics=by_topic(tests),
         rules=by_rule(tests),
+        untested=not_tested(tests),
+        questions=by_question(tests),
+        repeated=[test for test in tests if test.earlier_runs],
+        about_stall=ABOUT_PASS_AFTER_STALL if any(test.ending == PASS_AFTER_STALL for test in tests) else "",
         validities=VALIDITIES,
     )
     path = runs / INDEX
@@ -91,6 +107,7 @@ def _entry(path: Path, meta: dict[str, Any]) -> IndexEntry:
         began=began,
         link=f"{quote(path.name)}/report.html" if (path / "report.html").exists() else "",
         situations=describe_situations(_situations(path)),
+        earlier_runs=earlier_runs_of(meta),
     )
 
 

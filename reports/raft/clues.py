@@ -17,35 +17,33 @@ from crosswind._raft_messages import (
     RequestVoteReply,
 )
 from crosswind.checkers.history import History
-from crosswind.checkers.raft.messages.proof import as_events
 from crosswind.checkers.raft.messages.recording import Paired, is_accepted, term_of
 from crosswind.checkers.raft.messages.reigns import last_index
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports.measure import Measured
+from crosswind.reports.raft.background import Background, background_of
 from crosswind.reports.raft.lessons import Cause, Clue, Lesson
-from crosswind.reports.raft.sequence import Step, steps_of
+from crosswind.reports.raft.sequence import Step, message_step, steps_of
 
 
 def explain(measured: Measured, anomaly: Anomaly, lesson: Lesson) -> tuple[list[Step], list[str]]:
     """Return an anomaly's steps with the messages that may have caused it, and its causes, the likeliest first."""
-    steps = steps_of(measured, anomaly)
+    recording = measured.history.raft
+    background = background_of(measured, anomaly, recording) if recording else None
+    steps = steps_of(measured, anomaly, background.steps if background else ())
     causes = [cause if isinstance(cause, Cause) else Cause(cause) for cause in lesson.causes]
     wanted = {cause.clue for cause in causes if cause.clue}
     proof = [step for step in steps if step.kind != "fault" and step.nodes]
-    recording = measured.history.raft
     if not (wanted and proof and recording):
         return steps, [cause.text for cause in causes]
 
-    # The last step breaks the rule. If it is the only one, its cause may lie anywhere before it.
-    node = proof[-1].nodes[0]
-    until_ns = proof[-1].time_ns
-    since_ns = proof[0].time_ns if len(proof) > 1 else 0
+    node, since_ns, until_ns, _ = background or _background_of_proof(proof)
     messages = [pair for pair in recording.messages if pair[0].seen_ns <= until_ns]
     found = dict(_clues(messages, node, since_ns, until_ns))
 
     shown = {(step.time_ns, step.nodes) for step in proof}
     clue_steps = {
-        _step(measured, message)
+        message_step(measured, message, _arrival_ns(message))
         for clue, message in found.items()
         if clue in wanted and (message.seen_ns, (message.sender, message.receiver)) not in shown
     }
@@ -61,14 +59,14 @@ def explain(measured: Measured, anomaly: Anomaly, lesson: Lesson) -> tuple[list[
     return all_steps, [cause.text for cause in possible]
 
 
+def _background_of_proof(proof: Sequence[Step]) -> Background:
+    # The last step breaks the rule. If it is the only one, its cause may lie anywhere before it.
+    since_ns = proof[0].time_ns if len(proof) > 1 else 0
+    return Background(proof[-1].nodes[0], since_ns, proof[-1].time_ns)
+
+
 def _arrival_ns(message: Message) -> int:
     return message.passed_ns or message.seen_ns
-
-
-def _step(measured: Measured, message: Message) -> Step:
-    (event,) = as_events(message)
-    time_ns = _arrival_ns(message)
-    return Step(time_ns, measured.at(time_ns), "message", (message.sender, message.receiver), event["text"])
 
 
 def _clues(

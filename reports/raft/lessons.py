@@ -5,7 +5,9 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
+from crosswind.checkers.history import History
 from crosswind.checkers.raft.messages.proof import messages_of
+from crosswind.checkers.runs.replicas import KIND as REPLICAS_DIFFER
 from crosswind.checkers.verdict import Anomaly
 
 
@@ -281,6 +283,48 @@ LESSONS = {
         ),
     ),
 }
+STALE_READS = ("stale-read", "reads-go-back")
+# The anomalies that need no message for their proof. In a user's Raft, messages still explain them (background.py).
+_EXPLAINED_BY_MESSAGES = {
+    **dict.fromkeys(STALE_READS, LESSONS["stale-read"]),
+    REPLICAS_DIFFER: Lesson(
+        "The same log gives every node the same state",
+        "5.4.3",
+        (
+            Cause(
+                "after a restart: entries are applied to a state that already has them, or some are skipped",
+                Clue.RESTART,
+            ),
+            Cause(
+                "a snapshot lacks a part of the state, does not belong to its index, or is merged into the old state",
+                Clue.SNAPSHOT,
+            ),
+            Cause(
+                "a follower applies its own entries up to leaderCommit, also unmatched ones",
+                Clue.COMMIT_BEYOND,
+            ),
+            "applying an entry depends on the clock, on chance, on the order of a map or on the node's role",
+            "the class's `state` returns an index that does not belong to its data",
+        ),
+    ),
+}
+
+
+def is_users_raft(history: History) -> bool:
+    return history.raft is not None and "system" in history.facts
+
+
+def lesson_in(history: History, anomaly: Anomaly) -> Lesson | None:
+    """Return the lesson of an anomaly that a run's messages prove or explain, and None for any other."""
+    if is_users_raft(history) and anomaly.kind in _EXPLAINED_BY_MESSAGES:
+        return _EXPLAINED_BY_MESSAGES[anomaly.kind]
+    return lesson_of(anomaly)
+
+
+def with_section(rule: str) -> str:
+    """Return a rule with its place in the paper, if it has one, so that it has one name whichever checker found it."""
+    lessons = (*LESSONS.values(), *_EXPLAINED_BY_MESSAGES.values())
+    return next((lesson.title for lesson in lessons if lesson.rule == rule), rule)
 
 
 def lesson_of(anomaly: Anomaly) -> Lesson | None:

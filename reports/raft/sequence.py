@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
+from crosswind._raft_messages import Message
 from crosswind.checkers.history import FaultWindow
-from crosswind.checkers.raft.messages.proof import messages_of
+from crosswind.checkers.raft.messages.proof import as_events, messages_of
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
 from crosswind.reports.measure import Measured
@@ -27,7 +28,14 @@ class Step(NamedTuple):
     text: str
 
 
-def steps_of(measured: Measured, anomaly: Anomaly) -> list[Step]:
+def message_step(measured: Measured, message: Message, time_ns: int | None = None) -> Step:
+    """Return a message as a step. time_ns: by default, when it was sent"""
+    (event,) = as_events(message)
+    time_ns = time_ns or message.seen_ns
+    return Step(time_ns, measured.at(time_ns), "message", (message.sender, message.receiver), event["text"])
+
+
+def steps_of(measured: Measured, anomaly: Anomaly, further_steps: Sequence[Step] = ()) -> list[Step]:
     """Return an anomaly's steps in order of time."""
     steps = []
     for event in messages_of(anomaly):
@@ -41,6 +49,7 @@ def steps_of(measured: Measured, anomaly: Anomaly) -> list[Step]:
         nodes = (answer.node,) if answer.node else ()
         text = f"answers {row.name}: {words.shorten(row.what, 44)}"
         steps.append(Step(answer.time_ns, measured.at(answer.time_ns), "answer", nodes, text))
+    steps += [step for step in further_steps if step not in steps]
     if not steps:
         return []
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from crosswind.checkers.raft.situations import added_up
 from crosswind.reports.passing import Guarantee, describe_situations, outcome_meanings
+from crosswind.reports.words import visible
 
 MIN_WIDTH = 60
 _MAX_WRITE_GAPS = 4
@@ -93,6 +94,11 @@ def _side_by_side(simulated: Mapping[str, int], real: Mapping[str, int]) -> dict
         "Did not occur": [name for name in totals if not totals[name]],
     }
     return {heading: ", ".join(names) for heading, names in lists.items() if names}
+
+
+def labelled(label: str, text: str, width: int) -> list[str]:
+    """Wrap a text, which may come from the system, to the right of its label. An empty text gives no line."""
+    return _wrapped(label, visible(text), width)
 
 
 def _paragraph(text: str, width: int) -> list[str]:

@@ -7,17 +7,20 @@ import re
 import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.history import History
 from crosswind.checkers.raft.messages.verdicts import mapping_of
+from crosswind.checkers.runs.replicas import KIND as REPLICAS_DIFFER
 from crosswind.checkers.runs.stale_reads import TOO_OLD, may_be_stale
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.checkers.words import count
 from crosswind.reports import isolation, words
 from crosswind.reports.findings import RunFinding, counted, find
 from crosswind.reports.measure import Measured, measure
+from crosswind.reports.raft.lessons import is_users_raft
 from crosswind.reports.raft.sequence import NOTATION, as_lines
 from crosswind.reports.raft.threads import saved_threads, threads_of
 from crosswind.reports.rows import Row
@@ -132,8 +135,12 @@ def _stuck_threads(run: Run, findings: Sequence[RunFinding]) -> list[str]:
 def _if_stale_by_design(measured: Measured, finding: RunFinding) -> list[str]:
     """Say how a user's Raft allows stale reads, if one needed no fault. Many answer at followers on purpose."""
     history = measured.history
-    is_users_raft = history.raft is not None and "system" in history.facts
-    if not is_users_raft or measured.faults or may_be_stale(history) or finding.anomaly.kind not in TOO_OLD:
+    if (
+        not is_users_raft(history)
+        or measured.faults
+        or may_be_stale(history)
+        or finding.anomaly.kind not in TOO_OLD
+    ):
         return []
     return ["if reads may be stale by design, set `stale_reads = True` in the class"]
 
@@ -164,11 +171,26 @@ def _finding_lines(run: Run, finding: RunFinding, room: int) -> list[str]:
         title += f"  ({anomaly_count:,} anomalies)"
     lines = _wrapped(title)
     lines += story(finding, room - len(lines))
-    if finding.sql:
-        lines += _wrapped(f"SQL (--sql-variations={run.history.facts.get('sql_variations')}):")
-        for statements in finding.sql[:MOST_ROWS]:
-            lines += _wrapped(statements, MOST_LINES)
+    return lines + _sql_lines(run, finding)
+
+
+def _sql_lines(run: Run, finding: RunFinding) -> list[str]:
+    if not finding.sql:
+        return []
+    lines = _wrapped(f"SQL (--sql-variations={run.history.facts.get('sql_variations')}):")
+    for statements in finding.sql[:MOST_ROWS]:
+        lines += _wrapped(statements, MOST_LINES)
     return lines
+
+
+def explanation(run: Run, measured: Measured, finding: RunFinding) -> list[str]:
+    """Describe one finding of a run, without its rule, its consequences and the way to repeat it."""
+    return [
+        *story(replace(finding, consequences=[])),
+        *_sql_lines(run, finding),
+        *_stuck_threads(run, [finding]),
+        *_if_stale_by_design(measured, finding),
+    ]
 
 
 def figures(history: History) -> dict[str, int]:
@@ -213,7 +235,11 @@ def story(finding: RunFinding, room: int = 6) -> list[str]:
 def _broken_rule(findings: Sequence[RunFinding]) -> RunFinding | None:
     """Return the first finding that Raft's messages prove. One that needs no client's operation goes first."""
     proven = [finding for finding in findings if finding.proof]
-    return min(proven, key=lambda finding: bool(finding.anomaly.ops), default=None)
+    return min(proven, key=_is_symptom, default=None)
+
+
+def _is_symptom(finding: RunFinding) -> bool:
+    return bool(finding.anomaly.ops) or finding.anomaly.kind == REPLICAS_DIFFER
 
 
 def _lesson(finding: RunFinding) -> list[str]:
@@ -324,12 +350,12 @@ def run_table(rows: Sequence[Mapping[str, Any]], width: int = 1000, *, colour: b
     """Format a table of several runs. If it is too wide, replace the report column with a line below the table.
 
     Each row has the keys run, verdict (the value of a `Validity`), ok, redirected, fail, info, leader_changes,
-    duration_s, and report (a path).
+    duration_s, and report (a path). It may have ending, the verdict as it is to be shown.
     """
     cells = [list(_HEADINGS)]
     for row in rows:
         counts = [f"{row.get(key, 0):,}" for key in ("ok", "redirected", "fail", "info", "leader_changes")]
-        outcome = words.OUTCOME[Validity(row["verdict"])]
+        outcome = row.get("ending") or words.OUTCOME[Validity(row["verdict"])]
         cells.append([row["run"], outcome, *counts, f"{row['duration_s']:.1f} s", str(row["report"])])
 
     # The columns about leaders are left out if they are 0 in every run.

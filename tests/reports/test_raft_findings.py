@@ -6,15 +6,23 @@ import pytest
 
 from crosswind._raft_messages import MESSAGES_FILE, encode_line
 from crosswind.checkers.history import History
+from crosswind.checkers.raft.messages.recording import Recording
 from crosswind.checkers.runs.progress import progress
+from crosswind.checkers.runs.replicas import replicas
 from crosswind.harness.judging.judge import judge
+from crosswind.reports.findings import find
 from crosswind.reports.hunt.failures import failures_in
+from crosswind.reports.measure import measure
 from crosswind.reports.page.html import render
 from crosswind.reports.raft.distances import distances_of
+from crosswind.reports.raft.lessons import LESSONS
 from crosswind.reports.spans import leader_changes, role_spans
 from crosswind.reports.stored.record import RunDirectory, load
 from crosswind.reports.terminal.text import failure, findings_of, raft_lines, verdict_lines
+from crosswind.reports.topics import violations_of
+from crosswind.reports.undecided import undecided_in
 from tests.checkers.raft.transcripts import Story
+from tests.checkers.runs.test_replicas import compared, sample
 from tests.clusters.wire.dialects import Dialect
 from tests.clusters.wire.transports import Http
 
@@ -202,3 +210,91 @@ def test_without_messages_the_statuses_show_the_distances():
     statuses = [{"time_ns": time_ns, "node": node, "commit_index": index} for time_ns, node, index in polls]
     distances = distances_of(History(observations=statuses, facts={"nodes": ["a", "b"]}), 1)
     assert [row for _, row in distances.samples] == [[0, 0], [0, 4], [0, 4], [0, 0]]
+
+
+TWO_VOTES = """
+    a → b  RequestVote term=2 last=1@1
+    b → a  vote granted, term=2
+    c → b  RequestVote term=2 last=1@1
+    b → c  vote granted, term=2
+"""
+TWO_RULES = f"{TWO_VOTES}\n b → a  RequestVote term=3 last=0@0"
+EARLY_ANSWER = """
+    p0     invoke write 7
+    a → b  AppendEntries term=1 prev=1@1 [2@1:write=7] commit=1
+    p0     ok write 7
+"""
+STALE_READ = """
+    p0     invoke write 7
+    p0     ok write 7
+    p0     invoke read null
+    p0     ok read null
+"""
+
+
+def violations_in(story, path):
+    _, findings = findings_of(stored(story, path))
+    return violations_of(findings)
+
+
+def test_a_rule_that_is_broken_later_in_a_run_is_listed_too(tmp_path):
+    votes, entries = violations_in(Story(TWO_RULES), tmp_path)
+    assert (votes.rule, votes.follows) == (LESSONS["two-votes"].title, "")
+    assert (entries.rule, entries.follows) == (LESSONS["log-lost"].title, votes.rule)
+
+
+def test_many_anomalies_of_one_kind_hide_no_other_kind():
+    lost = "".join(f"b → a  RequestVote term={term} last=0@0\n" for term in range(10, 40))
+    fallen = """
+        b → c  RequestVote term=50 last=1@1
+        c → b  vote granted, term=50
+        a → c  AppendEntries term=1 prev=1@1 [] commit=1
+        c → a  append accepted, term=1
+    """
+    verdict = Story(lost + fallen).verdicts()["monotone"]
+    assert {anomaly.kind for anomaly in verdict.anomalies} == {"log-lost", "term-fell"}
+
+
+@pytest.mark.parametrize(
+    ("answers", "kind"), [(EARLY_ANSWER, "answered-before-commit"), (STALE_READ, "stale-read")]
+)
+@pytest.mark.parametrize("is_after_vote", [True, False])
+def test_what_clients_saw_is_attached_only_to_a_violation_before_it(tmp_path, answers, kind, is_after_vote):
+    text = TWO_VOTES + answers if is_after_vote else answers + TWO_VOTES
+    story = Story(text, operation=Dialect().operation if answers is EARLY_ANSWER else None)
+    violations = {violation.rule: violation for violation in violations_in(story, tmp_path)}
+    assert (kind in violations[LESSONS["two-votes"].title].clients_saw) == is_after_vote
+    assert (LESSONS[kind].title in violations) != is_after_vote
+
+
+def test_a_stale_read_is_shown_with_the_term_that_its_node_had_missed(tmp_path):
+    later_term = """
+        c → b  RequestVote term=2 last=1@1
+        b → c  vote granted, term=2
+        c → b  AppendEntries term=2 prev=1@1 [] commit=1
+    """
+    finding = first_finding(later_term + STALE_READ, tmp_path, broken=False)
+    assert [step.nodes for step in finding.proof] == [("a", "b"), ("c", "b"), ("a",), ("a",)]
+    assert finding.causes[0].startswith("a node answers from its own state")
+
+
+@pytest.mark.parametrize(
+    ("has_snapshot", "cause"), [(True, "a snapshot lacks"), (False, "applying an entry")]
+)
+def test_differing_replicas_are_shown_with_messages_and_causes(has_snapshot, cause):
+    wire = Story("+ a → c  InstallSnapshot term=1 last=1@1", broken=has_snapshot).record()
+    history = compared([sample("a", 5, 111), sample("b", 5, 111), sample("c", 5, 222)])
+    history = replace(
+        history, facts=history.facts | {"system": "store.py"}, raft=Recording(lambda: wire.lines(object))
+    )
+    (finding,) = find(measure(history, 0), [replicas(history)])
+    texts = [step.text for step in finding.proof]
+    assert "state of index 5: 222" in texts
+    assert any(text.startswith("InstallSnapshot" if has_snapshot else "AppendEntries") for text in texts)
+    assert finding.causes[0].startswith(cause)
+
+
+@pytest.mark.parametrize("is_fixed", [True, False])
+def test_members_that_are_not_fixed_leave_a_question_with_its_line(tmp_path, is_fixed):
+    remedies = [it.remedy for it in undecided_in(stored(Story(fixed_members=is_fixed), tmp_path))]
+    assert any("fixed_members=True" in remedy for remedy in remedies) != is_fixed

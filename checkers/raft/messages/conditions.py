@@ -23,6 +23,7 @@ class Conditions:
     first_restart_ns:  before this time, no node can have restarted
     erasures:          the faults that may take away what a node has saved
     disk_faults:       the faults during which a node may be unable to save
+    may_change:        whether the class says that the members are not fixed
     """
 
     whole_until_ns: float
@@ -32,6 +33,7 @@ class Conditions:
     first_restart_ns: float
     erasures: Sequence[FaultWindow]
     disk_faults: Sequence[FaultWindow]
+    may_change: bool = False
 
     @classmethod
     def of(cls, recording: Recording, history: History) -> Conditions:
@@ -56,6 +58,7 @@ class Conditions:
             first_restart_ns=min(restarts_ns, default=math.inf),
             erasures=[fault for fault in faults if _may_erase(fault)],
             disk_faults=[fault for fault in faults if "disks" in fault.does.harms],
+            may_change=not recording.setup.fixed_members,
         )
 
     def can_count(self, time_ns: int) -> bool:

@@ -22,6 +22,8 @@ _OF_PLACES = (
     "commit-without-majority",
     "committed-old-term",
 )
+_MAP_INDEX = 'if a reply has such a field, write Raft(…, fields={"ITS_NAME": "match_index"})'
+_PAIR_REPLIES = 'if a reply repeats its request\'s id, write Raft(…, fields={"ITS_NAME": "request_id"})'
 
 
 class Limit(NamedTuple):
@@ -29,12 +31,14 @@ class Limit(NamedTuple):
 
     anomalies: those that it could not find, or not in the whole run
     remedy:    what the user must write into the class. With a remedy, the checker does not pass
+    advice:    without a remedy, what would decide the question, if anything does
     """
 
     question: str
     anomalies: tuple[str, ...]
     reason: str
     remedy: str = ""
+    advice: str = ""
 
     def __str__(self) -> str:
         text = f"undecided whether {self.question}, since {self.reason}"
@@ -49,7 +53,10 @@ def of_members(question: str, anomalies: tuple[str, ...], conditions: Conditions
             if conditions.is_only_suspected
             else ""
         )
-        yield Limit(question, anomalies, conditions.why_not_fixed, remedy)
+        advice = (
+            "if the members never change, write Raft(…, fixed_members=True)" if conditions.may_change else ""
+        )
+        yield Limit(question, anomalies, conditions.why_not_fixed, remedy, advice)
 
 
 def unseen_field_of(anomaly: Anomaly, recording: Recording) -> Limit | None:
@@ -112,21 +119,25 @@ def _of_promises(replies: Sequence[Paired]) -> Iterator[Limit]:
             "a running node went back on a term, or refused an entry that it had acknowledged",
             ("term-fell", "old-message-obeyed", "log-lost"),
             "no reply to AppendEntries tells which request it answers",
+            advice=_PAIR_REPLIES,
         )
     elif refusals and not any(refusal.body.term for refusal in refusals):
         yield Limit(
             "a node refused an entry that it had acknowledged", ("log-lost",), "no refusal has a term"
         )
     if reason := _why_no_promises(replies):
-        yield Limit("a candidate had lost entries", ("log-lost",), reason)
+        yield Limit("a candidate had lost entries", ("log-lost",), reason, advice=_PAIR_REPLIES)
 
 
 def _of_commits(replies: Sequence[Paired], recording: Recording) -> Iterator[Limit]:
     if reason := _why_no_promises(replies):
-        yield Limit("votes went only to logs that were up to date", ("vote-for-less",), reason)
+        yield Limit(
+            "votes went only to logs that were up to date", ("vote-for-less",), reason, advice=_PAIR_REPLIES
+        )
     question = "each acknowledgement covered what the leader counted"
     if _are_unpaired(replies) and not _have_match_index(replies):
-        yield Limit(question, ("commit-without-majority",), "no field of the replies is read as match_index")
+        reason = "no field of the replies is read as match_index"
+        yield Limit(question, ("commit-without-majority",), reason, advice=_MAP_INDEX)
     elif index := ambiguous_report(recording):
         reason = (
             f"a follower reported entry {index} beyond its request, and may have meant that of another term"

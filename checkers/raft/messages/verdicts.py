@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from crosswind.checkers.formats.bulk import collector_paused
 from crosswind.checkers.history import History
@@ -23,12 +23,23 @@ COMMITTED_LOG = "committed-log"
 _FIRST = "single-leader"
 _OF_VOTES = "one-vote"
 MAPPING = "mapping"
+# The key of a verdict's evidence that lists the questions which it leaves open.
+OPEN_QUESTIONS = "open_questions"
 # {a checker that holds nodes to what they have saved: what its pass says about a fault that may erase files}
 _ERASED_PROMISES = {
     "one-vote": "not judged",
     "monotone": "not judged",
     "leader-completeness": "votes not judged",
 }
+
+
+class OpenQuestion(TypedDict):
+    """A question that a run has left undecided. warning: the verdict's warning that says the same"""
+
+    question: str
+    reason: str
+    remedy: str
+    warning: str
 
 
 class _Checker(NamedTuple):
@@ -127,10 +138,9 @@ def by_messages(name: str, history: History) -> Verdict:
     warnings = []
     if name == _FIRST and not history.events:
         evidence[MAPPING] = list(recording.setup.mapping)
-        if not recording.setup.tells_operations:
-            warnings.append(f"{COMMITTED_LOG} was not checked; it needs crosswind.Raft(operation=…)")
-        if _only_founder_led(recording, conditions):
-            warnings.append(f"{_OF_VOTES} was not checked, since only the cluster's founder has led")
+        if unchecked := list(_unchecked(recording, conditions)):
+            evidence[OPEN_QUESTIONS] = unchecked
+            warnings += [question["warning"] for question in unchecked]
     if promises.acknowledged_entries_stay in checker.rules and not anomalies:
         warnings += islice(suspicious_repairs(recording, conditions), 1)
     verdict = conclude(
@@ -196,6 +206,24 @@ def mapping_of(verdicts: Iterable[Verdict]) -> list[str]:
     ]
 
 
+def _unchecked(recording: Recording, conditions: Conditions) -> Iterator[OpenQuestion]:
+    """Yield the questions of the checkers that do not apply to a run."""
+    if not recording.setup.tells_operations:
+        yield OpenQuestion(
+            question="each write was committed before its answer",
+            reason="the class does not tell which write an entry holds",
+            remedy="write Raft(…, operation=…)",
+            warning=f"{COMMITTED_LOG} was not checked; it needs crosswind.Raft(operation=…)",
+        )
+    if _only_founder_led(recording, conditions):
+        yield OpenQuestion(
+            question="a node voted twice in a term",
+            reason="only the cluster's founder has led",
+            remedy="",
+            warning=f"{_OF_VOTES} was not checked, since only the cluster's founder has led",
+        )
+
+
 def _committed_log(history: History, recording: Recording, conditions: Conditions) -> Verdict:
     log = LogOfWrites(history, recording.possible, conditions)
     figures = {"writes": count(len(log.acknowledged), "acknowledged write")}
@@ -238,7 +266,13 @@ def _with_limits(verdict: Verdict, undecided: list[limits.Limit]) -> Verdict:
     if not undecided:
         return verdict
     anomalies = sorted({anomaly for limit in undecided for anomaly in limit.anomalies})
-    evidence = verdict.evidence | {"undecided": anomalies}
+    questions = list(verdict.evidence.get(OPEN_QUESTIONS, ()))
+    for limit in undecided:
+        remedy = limit.remedy or limit.advice
+        questions.append(
+            OpenQuestion(question=limit.question, reason=limit.reason, remedy=remedy, warning=str(limit))
+        )
+    evidence = verdict.evidence | {"undecided": anomalies, OPEN_QUESTIONS: questions}
     unanswered = [str(limit) for limit in undecided if limit.remedy]
     if verdict.valid is Validity.YES and unanswered:
         return conclude(verdict.checker, "", unknown=unanswered, evidence=evidence, warnings=verdict.warnings)
@@ -249,11 +283,16 @@ def _with_limits(verdict: Verdict, undecided: list[limits.Limit]) -> Verdict:
 
 
 def _in_order(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
-    """Sort anomalies by time, and leave out those that only repeat an earlier one."""
+    """Sort anomalies by time, and leave out those that only repeat an earlier one. Each kind stays listed."""
     firsts: dict[str, Anomaly] = {}
     for anomaly in sorted(anomalies, key=lambda anomaly: anomaly.time_ns or 0):
         firsts.setdefault(anomaly.message, anomaly)
-    return list(firsts.values())
+    ordered = list(firsts.values())
+    if len(ordered) <= ANOMALIES_NAMED:
+        return ordered
+    # A verdict keeps only its first anomalies, and many of one kind must not hide another kind.
+    first_of_kind = {anomaly.kind: anomaly for anomaly in reversed(ordered)}
+    return sorted(ordered, key=lambda anomaly: first_of_kind[anomaly.kind] is not anomaly)
 
 
 def _figures(recording: Recording) -> dict[str, str]:

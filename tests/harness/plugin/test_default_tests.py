@@ -120,15 +120,25 @@ def test_the_screen_has_each_rule_once_and_rafts_first():
         "reads        FAIL     pause",
         "1 of the 6 tests did not run.",
         "",
-        "1. Broken: One vote",
-        "   shown by: older-log, partition",
-        "   clients saw: stale-read",
-        "   pytest 3",
+        "FAIL  One vote",
+        "clients saw: stale-read",
+        "shown by: older-log, partition",
+        "pytest 3",
         "",
-        "2. Broken: Fresh reads",
-        "   shown by: pause",
-        "   pytest 1",
+        "FAIL  Fresh reads",
+        "shown by: pause",
+        "pytest 1",
     ]
+
+
+def test_the_results_of_an_earlier_release_still_open(tmp_path):
+    (tmp_path / FILE).write_text(
+        '[{"name": "old-match", "sentence": "", "topic": "reads", "ending": "skipped", "reason": "its reason"},'
+        ' {"name": "pause", "sentence": "", "topic": "reads", "ending": "FAIL", "violations": [{"rule": "One vote"}]}]'
+    )
+    page = write_index(tmp_path).read_text()
+    assert "its reason" in page
+    assert "One vote" in page
 
 
 def test_the_index_has_the_same_table_unless_its_file_is_damaged(tmp_path):
@@ -186,7 +196,7 @@ def test_a_bug_fails_by_its_rule_and_a_case_that_is_ruled_out_is_skipped(pyteste
     done = pytester.runpytest_subprocess(*flags, "-k", "shorter-log or figure-eight", "--junitxml=junit.xml")
     done.assert_outcomes(failed=1, skipped=1)
     done.stdout.fnmatch_lines(
-        ["1. Broken: A vote goes only *", "   shown by: shorter-log", "*--nemesis=raft-shorter-log*"]
+        ["FAIL  A vote goes only *", "shown by: shorter-log", "*--nemesis=raft-shorter-log*"]
     )
     skipped = ElementTree.parse(pytester.path / "junit.xml").find(".//skipped")
     assert "its own term" in skipped.get("message")

@@ -15,7 +15,7 @@ import pytest
 
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.planning.plan import Plan
-from crosswind.harness.plugin.live import Board, Publisher, abreast, describe
+from crosswind.harness.plugin.live import Board, Publisher, Tally, abreast, describe
 from crosswind.harness.status_line import CLEAR
 from crosswind.harness.trial import Progress
 
@@ -139,3 +139,14 @@ def test_a_narrow_terminal_shows_the_leader_and_the_faults() -> None:
     )
     assert abreast([line], 60) == "11s · load · b@3 · fault: kill leader, pause leader"
     assert abreast([line], 40) == "11s · load · b@3 · fault: kill leader, …"
+
+
+@pytest.mark.usefixtures("quickly")
+def test_many_tests_have_one_line_of_counts(tmp_path: Path) -> None:
+    (tmp_path / "1.txt").write_text("first run")
+    (tmp_path / "2.txt").write_text("second run")
+    stream = StringIO()
+    board = Board(tmp_path, stream, is_terminal=False, tally=Tally(total=55, done=12, failed=3))
+    until(lambda: "\n12 of 55 tests done, 3 failed, 2 running\n" in stream.getvalue())
+    board.close()
+    assert "first run" not in stream.getvalue()

@@ -11,7 +11,7 @@ import sys
 
 import pytest
 
-from crosswind.checkers.verdict import Validity
+from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.plugin import items
@@ -282,3 +282,34 @@ def test_an_interrupted_run_names_no_report_of_an_earlier_run(pytester, monkeypa
     done = pytester.runpytest_inprocess(*QUICK, no_reraise_ctrlc=True)
     assert done.ret == pytest.ExitCode.INTERRUPTED
     assert ("latest/report.html" in done.stdout.str()) == is_saved
+
+
+def test_an_expression_with_the_marker_selects_our_tests_and_the_projects(pytest_says):
+    _, text = pytest_says("-m", "nemesis or not slow")
+    assert runs(text) != []
+    assert "test_other" in text
+    assert runs(pytest_says("-m", "not nemesis")[1]) == []
+
+
+def test_a_project_with_a_class_and_a_marker_of_its_own_gets_a_note(pytest_says):
+    settings = ("-o", "markers=nemesis: its own", "-o", "crosswind_system=store.py")
+    assert "add --system=store.py" in pytest_says("-v", "-m", "nemesis or not slow", *settings)[1]
+
+
+def test_a_pass_after_a_stall_shows_the_first_run(pytester, monkeypatch):
+    _forget_options(monkeypatch)
+    stall = Verdict("recovery", Validity.UNKNOWN, "no write for 25 s", evidence={"host_too_slow": True})
+    verdicts = iter([stall, Verdict("recovery", Validity.YES, "fine")])
+    monkeypatch.setattr("crosswind.harness.run.judge", lambda run, crash: [next(verdicts)])
+    done = pytester.runpytest_inprocess(*QUICK)
+    done.assert_outcomes(passed=1)
+
+    folder = pytester.path / "reports/runs"
+    last = (folder / "latest").resolve()
+    (first,) = set(folder.glob("*-s7*")) - {last}
+    done.stdout.fnmatch_lines(
+        ["append-none-* PASS[*] *", "*was UNKNOWN: no write for 25 s", f"*/{first.name}/*"]
+    )
+    for page in (folder / "index.html", last / "report.html"):
+        for text in ("PASS*", "no write for 25 s", f"{first.name}/report.html"):
+            assert text in page.read_text()
