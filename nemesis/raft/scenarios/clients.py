@@ -180,6 +180,8 @@ async def new_leader_read(raft: RaftCluster) -> None:
     elected = await raft.elect(successor, by=voter)
     read = await raft.begin_read(successor)
     await raft.wait(REQUEST_ARRIVES)
+    if read.done() and not read.result():
+        read = await _ask_follower_of_new_leader(raft, elected)
     # The voter lacks the write. So its first replies confirm the leader, but commit nothing.
     raft.connect(successor, voter)
     raft.hold("append-reply", sender=voter, where=raft.has_new_entry)
@@ -187,8 +189,19 @@ async def new_leader_read(raft: RaftCluster) -> None:
     reply = await raft.expect(step, "append-reply", sender=voter, to=successor, where=raft.from_now())
     raft.require(step, reply.body.term <= elected.term)
     require_leader(raft, step, successor, elected.term)
-    # A follower that serves reads asks its leader how far they must reach.
-    await raft.finish(read, raft.read(voter))
+    await raft.finish(read)
+
+
+async def _ask_follower_of_new_leader(raft: RaftCluster, elected: Elected) -> asyncio.Task[bool]:
+    """Return a read at a follower that knows its leader, but is not heard by it. The leader may leave reads to it."""
+    raft.release("append", sender=elected.leader, to=elected.voter)
+    raft.cut("append-reply", sender=elected.voter)
+    await raft.expect(
+        "the voter hears the new leader", "append-reply", sender=elected.voter, where=raft.from_now()
+    )
+    read = await raft.begin_read(elected.voter)
+    await raft.wait(REQUEST_ARRIVES)
+    return read
 
 
 async def _ask_deposed_leader(raft: RaftCluster) -> asyncio.Task[bool]:

@@ -72,7 +72,7 @@ def test_the_drawn_designs_cover_each_pair_of_switches(seed):
         case("winner-restarts", UNSAVED_OWN_VOTE, "two-votes", first_entry="none", pre_vote="next-term"),
         case("figure-eight", COUNTS_OLD_ENTRIES, "committed-old-term", batch="4", marks=pytest.mark.slow),
         case("figure-eight", COUNTS_OLD_ENTRIES, "committed-old-term", batch="1", sending="concurrent"),
-        case("unknown-outcome", REFUSES_AFTER_TIMEOUT, "aborted-read", reads="redirected"),
+        case("unknown-outcome", REFUSES_AFTER_TIMEOUT, "never-appended", reads="redirected"),
         case("new-leader-read", EARLY_READ_INDEX, "stale-read", reads="redirected"),
     ],
 )
