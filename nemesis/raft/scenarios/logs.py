@@ -264,8 +264,14 @@ async def _stand_with_lesser_log(raft: RaftCluster, candidate: str, voter: str) 
 async def _was_free_to_vote(raft: RaftCluster, request: Sent, refusal: Sent) -> bool:
     """Return whether a request's term was new to the voter. Otherwise its refusal says nothing about the logs."""
     voter = refusal.sender
+    if refusal.body.term > request.term:
+        return False
+    if request.kind == "pre-vote":
+        # A pre-vote has the next term or the current one. The voter's own shows which term is new enough for it.
+        return all(own.term <= request.term for own in raft.sent(*CANDIDACY, sender=voter))
+
     earlier_requests = raft.sent("append") + raft.sent("vote", sender=voter)
-    if refusal.body.term > request.term or any(sent.term >= request.term for sent in earlier_requests):
+    if any(sent.term >= request.term for sent in earlier_requests):
         return False
     if raft.sent("pre-vote", sender=voter):
         return True  # Its pre-votes are cut, so it cannot stand.

@@ -10,13 +10,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-from crosswind.nemesis.raft.cluster import RaftCluster
+from crosswind.nemesis.raft.cluster import STEP_MOMENTS, RaftCluster
 from crosswind.nemesis.raft.scenario import NotTested
 from crosswind.nemesis.raft.scenarios.steps import is_granted
 from crosswind.nemesis.raft.traffic import Sent
 
 _READY_ALONE = "the second candidate is ready without a leader"
-_WAITS_FOR_SYNC = "the second candidate waits for its disk before it asks for votes"
+_WAITS_FOR_SYNC = "the second candidate waits for its disk, and then asks for votes"
 _GETS_PRE_VOTE = "the second candidate gets a pre-vote"
 # The longest election timeout has expired after this many moments.
 _TIMER_MOMENTS = 2.0
@@ -85,6 +85,9 @@ class StalledRival:
         await raft.start(voter)
         raft.hold("vote", sender=self.name, to=voter)
         await raft.resume_syncs(self.name)
+        # A node with one thread has not noticed the restart, and may write its request to a dead connection.
+        request = await raft.watch_for("vote", sender=self.name, to=voter, moments=STEP_MOMENTS)
+        raft.require(_WAITS_FOR_SYNC, request and request.term <= term)
 
 
 @dataclass(frozen=True)

@@ -22,6 +22,7 @@ UNSAVED_OWN_VOTE = Edit(
     'if change.VotedFor != os.Args[1][len("-name="):] {\n'
     's.votedFor = change.VotedFor\n} else {\n s.votedFor = ""\n}\n',
 )
+ANY_LOG = Edit("election.go", "\tif request.LastLogTerm != n.lastTerm() {", "\treturn true\n\tif false {")
 COUNTS_OLD_ENTRIES = Edit("leader.go", " && n.termAt(index) == n.term", "")
 REFUSES_AFTER_TIMEOUT = Edit(
     "clients.go", 'Answer{"unknown", "no result in time"}', 'Answer{"refused", "too late"}'
@@ -70,6 +71,8 @@ def test_the_drawn_designs_cover_each_pair_of_switches(seed):
         case("voter-restarts", UNSAVED_VOTE, "two-votes", WITHOUT_POWER_LOSS, pre_vote="next-term"),
         case("winner-restarts", UNSAVED_OWN_VOTE, "two-votes", first_entry="after-heartbeat"),
         case("winner-restarts", UNSAVED_OWN_VOTE, "two-votes", first_entry="none", pre_vote="next-term"),
+        case("shorter-log", ANY_LOG, "vote-for-less", pre_vote="current-term"),
+        case("older-log", ANY_LOG, "vote-for-less", pre_vote="current-term"),
         case("figure-eight", COUNTS_OLD_ENTRIES, "committed-old-term", batch="4", marks=pytest.mark.slow),
         case("figure-eight", COUNTS_OLD_ENTRIES, "committed-old-term", batch="1", sending="concurrent"),
         case("unknown-outcome", REFUSES_AFTER_TIMEOUT, "never-appended", reads="redirected"),
