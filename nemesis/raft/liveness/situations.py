@@ -19,7 +19,10 @@ _STRANDED = 40
 _MIN_STRANDED = 4
 _STRANDING_PAUSE_S = 0.05
 _SHORT_ABSENCES = 20
-_MIN_SHORT_ABSENCES = 5
+# After so many, a pause that doubles from 0.1 s is longer than a restart, even on a busy host, and so shows.
+_MIN_SHORT_ABSENCES = 7
+# If an absence takes so much longer than the one before, a backoff may be growing (benchmarks/matrix/backoffs.py).
+_GROWTH = 1.3
 _MAX_ABSENCE_S = 30.0
 # A pause of this share of an absence suggests a backoff that is still growing.
 _BACKOFF_SHARE = 0.15
@@ -212,12 +215,18 @@ async def short_absences(raft: LiveCluster) -> None:
     """Restart a follower many times under writes, and then let the majority need it."""
     node = raft.followers[0]
     until_s = raft.now_s() + raft.timeout_s
-    count = 0
-    while count < _MIN_SHORT_ABSENCES or (count < _SHORT_ABSENCES and raft.now_s() < until_s):
+    lengths_s: list[float] = []
+    while len(lengths_s) < _SHORT_ABSENCES:
+        left_s = raft.now_s()
         await raft.go_on_without([node], "down")
         await raft.reunite()
-        count += 1
-    raft.shown.append(f"{node} was down {count} times")
+        lengths_s.append(raft.now_s() - left_s)
+        # A backoff that is never reset uses up the time before it reaches the limit, so the test follows its growth.
+        has_enough = len(lengths_s) >= _MIN_SHORT_ABSENCES and raft.now_s() >= until_s
+        if has_enough and lengths_s[-1] < _GROWTH * lengths_s[-2]:
+            break
+    longest = f"{max(lengths_s):.1f} s"
+    raft.shown.append(f"{node} was down {len(lengths_s)} times, and caught up within {longest} of each kill")
     await raft.go_on_without(raft.minority(but=[node]), "down")
 
 

@@ -241,17 +241,21 @@ class _Link:
 
     async def _keep_streaming(self) -> None:
         while True:
-            call: AppendCall = self._stub.AppendEntries(wait_for_ready=True)
-            writer = self._transport.background.spawn(self._write(call))
-            try:
-                # Reading ends when the call ends.
-                await self._read(call)
-            except grpc.aio.AioRpcError as error:
-                self._log_error(error)
-            finally:
-                writer.cancel()
-                call.cancel()
+            await self._stream()
             await asyncio.sleep(RECONNECT_PAUSE_S)
+
+    async def _stream(self) -> None:
+        """Wait for a connection, and replicate over one stream until it breaks."""
+        call: AppendCall = self._stub.AppendEntries(wait_for_ready=True)
+        writer = self._transport.background.spawn(self._write(call))
+        try:
+            # Reading ends when the call ends.
+            await self._read(call)
+        except grpc.aio.AioRpcError as error:
+            self._log_error(error)
+        finally:
+            writer.cancel()
+            call.cancel()
 
     async def _read(self, call: AppendCall) -> None:
         while isinstance(answer := await call.read(), raft_pb2.AppendEntriesResponse):

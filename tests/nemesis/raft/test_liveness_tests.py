@@ -1,8 +1,11 @@
 """The tests of liveness in the simulator: they reach their situations, and a stuck node fails them."""
 
+import math
+
 import pytest
 
 from crosswind.checkers.verdict import Validity
+from crosswind.clusters.orchestrator.simulation.node import SimNode
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.plugin.matrix import LIVENESS_SETTINGS
 from crosswind.harness.run import run_plan
@@ -35,6 +38,27 @@ def test_a_bug_shows_without_the_watchdog(name, mutant, anomaly, tmp_path):
     verdicts = run(name, tmp_path, mutant=mutant).verdicts
     outside = [verdict for verdict in verdicts if verdict.checker in ("availability", "recovery")]
     assert anomaly in {found.kind for verdict in outside for found in verdict.anomalies}
+
+
+@pytest.mark.parametrize(("cap_s", "kinds"), [(math.inf, {"follower-behind"}), (5.0, set())])
+def test_a_backoff_that_is_never_reset_fails_unless_it_has_a_low_cap(cap_s, kinds, tmp_path, monkeypatch):
+    crash = SimNode.crash
+    receive = SimNode.receive
+    reconnects_s = {}
+
+    def crash_and_back_off(node, **how):
+        reconnects_s[node.name] = node.loop.time() + min(0.05 * 2**node.boot, cap_s)
+        return crash(node, **how)
+
+    def receive_if_connected(node, *message):
+        if node.loop.time() >= reconnects_s.get(node.name, 0):
+            receive(node, *message)
+
+    monkeypatch.setattr(SimNode, "crash", crash_and_back_off)
+    monkeypatch.setattr(SimNode, "receive", receive_if_connected)
+    verdicts = run("short-absences", tmp_path).verdicts
+    outside = [verdict for verdict in verdicts if verdict.checker in ("availability", "recovery")]
+    assert {found.kind for verdict in outside for found in verdict.anomalies} == kinds
 
 
 def test_a_system_that_sends_no_snapshot_does_not_pass_that_test(tmp_path):
