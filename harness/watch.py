@@ -36,6 +36,10 @@ class Watch:
         self.saw_leader = False
         self._status_lock = asyncio.Lock()
 
+    def now_ns(self) -> int:
+        """Return the time on the clock of the recorded answers."""
+        return self._clock.now_ns()
+
     def paused(self) -> AbstractAsyncContextManager[None]:
         """Return a context manager during which no node is asked for its status."""
         return self._status_lock

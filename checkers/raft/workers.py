@@ -3,11 +3,14 @@
 A change of leader must not mark a healthy worker offline, or a stopped worker online. The checker uses the recorded
 responses of the leader's /cluster-state endpoint, and reports these anomalies:
 
-- offline-after-election: a new leader showed a worker as offline, although no fault had silenced that worker. If none
-  of the run's `boot` events sets the flag `shares_silence`, this is a warning instead of an anomaly.
+- offline-after-election: a new leader showed a worker as offline, although no fault had silenced that worker.
+- offline-while-healthy: a running worker went offline without any fault or election, and had the time to reach the
+  leader. Earlier faults are no excuse: a worker whose heartbeats have failed looks for the leader at once.
 - slow-to-notice: a stopped worker was still online after 20 s, not counting time without a leader.
 - online-while-stopped: a stopped worker was offline and then online again.
 - slow-to-come-back, not-online-at-end: a running worker was still offline after 20 s.
+
+If none of the run's `boot` events sets the flag `shares_silence`, the first two are warnings instead of anomalies.
 """
 
 from __future__ import annotations
@@ -30,10 +33,18 @@ RECENT_NS = 5 * NS_PER_S
 ONLINE = "online"
 # The time between two questions to the leader.
 POLL_NS = NS_PER_S
+# The orchestrator's longest election timeout, for runs that do not record theirs.
+ELECTION_NS = 600 * NS_PER_S // 1000
 # A change of a worker's state so soon after a change of leader is attributed to the new leader.
 HANDOVER_NS = 3 * NS_PER_S
 # No worker misses three heartbeats in a shorter time, not even in the simulator.
 SILENCE_NS = 4 * NS_PER_S
+# A worker gives up a call after this time, and pauses for at most as long between two searches for the leader.
+CALL_NS = NS_PER_S
+# So a search ends within a call, a pause, and this margin for new connections, once nothing disturbs it any more.
+# A run adds the round trips of its calls. Any more would hide a worker that waits for its next heartbeat, after 5 s.
+SEARCH_NS = 2 * CALL_NS + NS_PER_S // 2
+_ROUND_TRIPS_OF_SEARCH = 4
 # After a worker was first reported offline, this many responses may still show it online.
 _TOLERATED_ONLINE_REPORTS = 2
 # During an outage with only these effects, a worker can still reach the next leader.
@@ -65,14 +76,12 @@ def workers(history: History) -> Verdict:
 
     # A new leader knows the workers' states only if the nodes tell each other how long each worker has sent no
     # heartbeat. If the nodes lack that feature, a healthy worker that is reported offline is only a warning.
-    offline_after_election = [anomaly for worker in names for anomaly in checks.caused_by_leaders(worker)]
+    wrongly_offline = [anomaly for worker in names for anomaly in checks.wrongly_offline(worker)]
     warnings = []
     if _shares_silence(history):
-        checks.anomalies += offline_after_election
-    elif offline_after_election:
-        warnings.append(
-            f"{offline_after_election[0].message}; this run's nodes did not share the workers' silence"
-        )
+        checks.anomalies += wrongly_offline
+    elif wrongly_offline:
+        warnings.append(f"{wrongly_offline[0].message}; this run's nodes did not share the workers' silence")
 
     end_ns = (history.facts.get("phases") or {}).get("end", states[-1]["time_ns"])
     if end_ns - states[-1]["time_ns"] > RECENT_NS:
@@ -149,9 +158,9 @@ class _WorkerChecks:
             if earlier["node"] != later["node"] or has_new_term:
                 self._leader_changes.append((earlier["time_ns"], later["time_ns"]))
 
-    def caused_by_leaders(self, worker: str) -> Iterator[Anomaly]:
-        """Yield an anomaly for each time that a new leader reported a healthy worker as offline."""
-        for before, state in pairwise(self._states):
+    def wrongly_offline(self, worker: str) -> Iterator[Anomaly]:
+        """Yield an anomaly for each time that a healthy worker went offline."""
+        for position, (before, state) in enumerate(pairwise(self._states), 1):
             at_ns = state["time_ns"]
             if before["workers"].get(worker) != ONLINE or state["workers"].get(worker) == ONLINE:
                 continue
@@ -162,6 +171,66 @@ class _WorkerChecks:
             if is_new and not self._may_be_silent(worker, before["time_ns"] - BOUND_NS, at_ns):
                 message = f"the new leader {state['node']} reported {worker} offline, although it was healthy"
                 yield Anomaly("offline-after-election", message, time_ns=at_ns)
+            elif anomaly := self._offline_undisturbed(worker, position):
+                yield anomaly
+
+    def _offline_undisturbed(self, worker: str, position: int) -> Anomaly | None:
+        """Return an anomaly if a worker was offline although it had the time to find the leader.
+
+        Its latest heartbeat either succeeded, and then must count, or it failed, and then the worker must search.
+        A worker that went offline during a fault is not judged here, since it has BOUND_NS to come back.
+
+        position: that of the first response that shows the worker offline
+        """
+        online_ns = self._states[position - 1]["time_ns"]
+        offline_states = takewhile(
+            lambda state: state["workers"].get(worker) != ONLINE, self._states[position:]
+        )
+        for state in offline_states:
+            at_ns = state["time_ns"]
+            since_ns = self._undisturbed_since_ns(worker, at_ns)
+            if since_ns > online_ns:
+                break
+            if at_ns - since_ns - lag_within(self._history.lag, since_ns, at_ns) > self._search_ns():
+                message = (
+                    f"{state['node']} reported {worker} offline, although it was running and there had been no fault"
+                    f" or election for {seconds(at_ns - since_ns)}; a worker finds the leader within"
+                    f" {seconds(self._search_ns())}, so its heartbeats were lost after they were acknowledged, or it"
+                    " has stopped sending them"
+                )
+                return Anomaly("offline-while-healthy", message, time_ns=at_ns)
+        return None
+
+    def _search_ns(self) -> int:
+        timing = self._history.facts.get("timing")
+        round_trip_ms = max(timing["majority_round_trip_ms"].values(), default=0) if timing else 0
+        return SEARCH_NS + int(_ROUND_TRIPS_OF_SEARCH * round_trip_ms * NS_PER_S / 1000)
+
+    def _undisturbed_since_ns(self, worker: str, at_ns: int) -> int:
+        """Return since when nothing has kept the worker from the leader. That is `at_ns` or later if something does."""
+        history = self._history
+        if self._has_exited(worker):
+            return at_ns
+        ends_ns: list[int] = [self._states[0]["time_ns"]]
+        ends_ns += [new_leader_ns for _, new_leader_ns in self._leader_changes if new_leader_ns <= at_ns]
+        # A long stall of the host lets calls fail, as a fault does.
+        ends_ns += [
+            end_ns for end_ns, lag_ns in history.lag if lag_ns >= CALL_NS and end_ns - lag_ns <= at_ns
+        ]
+
+        other_workers = set(history.facts["workers"]) - {worker}
+        for fault in history.faults():
+            hits_only_others = bool(fault.nodes) and other_workers.issuperset(fault.nodes)
+            if fault.inject_ns > at_ns or (hits_only_others and _only_stops_processes(fault)):
+                continue
+            if fault.healed_ns is None:
+                return at_ns
+            # A worker that was stopped may need the whole time limit to start again.
+            ends_ns.append(fault.healed_ns + BOUND_NS if worker in fault.nodes else fault.healed_ns)
+        return max(ends_ns)
+
+    def _has_exited(self, worker: str) -> bool:
+        return any(ended.get("node") == worker for ended in self._history.facts.get("exits") or ())
 
     def _may_be_silent(self, worker: str, since_ns: int, at_ns: int) -> bool:
         """Return whether the worker may have missed three heartbeats before `at_ns` for an external reason.
@@ -173,14 +242,12 @@ class _WorkerChecks:
         history = self._history
         if lag_within(history.lag, since_ns, at_ns) >= SILENCE_NS:
             return True
-        if any(ended.get("node") == worker for ended in history.facts.get("exits") or ()):
+        if self._has_exited(worker):
             return True
 
         for fault in history.faults():
-            # `harms` names what a fault damages. A fault that only stops other processes, perhaps with the loss of
-            # their unsynced data, does not keep the worker from reaching the next leader.
-            only_stops_processes = fault.does.outage and _PROCESS_HARMS.issuperset(fault.does.harms)
-            may_silence_worker = worker in fault.nodes or not only_stops_processes
+            # A fault that only stops other processes does not keep the worker from reaching the next leader.
+            may_silence_worker = worker in fault.nodes or not _only_stops_processes(fault)
             began_early_enough = fault.inject_ns <= at_ns - SILENCE_NS
             was_recently_active = fault.healed_ns is None or fault.healed_ns >= since_ns
             if may_silence_worker and began_early_enough and was_recently_active:
@@ -214,11 +281,17 @@ class _WorkerChecks:
             self.anomalies.append(Anomaly("online-while-stopped", message, time_ns=at_ns))
 
     def _leaderless_ns(self, since_ns: int, until_ns: int) -> int:
-        """Return how long no leader responded between the two times because of leader changes, in total."""
-        return sum(
-            max(0, min(new_leader_ns, until_ns) - max(old_leader_ns + POLL_NS, since_ns))
-            for old_leader_ns, new_leader_ns in self._leader_changes
-        )
+        """Return how long the cluster had no leader between the two times, in total.
+
+        An election may fit between two responses, and so leave no gap. It has still taken an election timeout.
+        """
+        timing = self._history.facts.get("timing")
+        election_ns = timing["max_election_timeout_ms"] * NS_PER_S // 1000 if timing else ELECTION_NS
+        leaderless_ns = 0
+        for old_leader_ns, new_leader_ns in self._leader_changes:
+            lost_ns = max(old_leader_ns, min(old_leader_ns + POLL_NS, new_leader_ns - election_ns))
+            leaderless_ns += max(0, min(new_leader_ns, until_ns) - max(lost_ns, since_ns))
+        return leaderless_ns
 
     def judge_stop(self, fault: FaultWindow, worker: str) -> None:
         """Check that a worker hit by a fault was reported offline in time, and online again after the heal.
@@ -339,6 +412,11 @@ class _WorkerChecks:
         for state in self._states:
             if since_ns <= state["time_ns"] <= until_ns:
                 yield _Report(state["time_ns"], state["workers"].get(worker) == ONLINE)
+
+
+def _only_stops_processes(fault: FaultWindow) -> bool:
+    """Return whether a fault only stops processes, perhaps with the loss of their unsynced data."""
+    return fault.does.outage and _PROCESS_HARMS.issuperset(fault.does.harms)
 
 
 def _describe_transition(online: bool) -> str:

@@ -305,8 +305,19 @@ class _Phases:
         settle_deadline_s = SETTLE_DEADLINE_WITH_JOBS_S if has_jobs else SETTLE_DEADLINE_S
         settled = await until(self._settled, settle_deadline_s, _POLL_S, what="all nodes to catch up")
         await asyncio.sleep(max(0.0, apply_deadline_s - now_s()))
-        await self._watch.ask_for_workers()
+        await self._ask_for_final_workers()
         return {"final_reads": {"wanted": wanted, "answered": answered}, "settled": settled}
+
+    async def _ask_for_final_workers(self) -> None:
+        """Ask the leader for its workers, until it answers that all are online or their time limit has passed.
+
+        A fault may have left a worker just short of offline, and a busy leader may miss one question. The checker
+        could decide neither from a single answer. It still sees every answer before the last.
+        """
+        asked_ns = self._watch.now_ns()
+        await self._watch.ask_for_workers()
+        if not self._workers_online(asked_ns):
+            await self._until_workers_online(asked_ns, "the workers to come back")
 
     async def _until_workers_online(self, since_ns: int, what: str) -> bool:
         async def are_online() -> bool:

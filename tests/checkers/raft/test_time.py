@@ -300,7 +300,11 @@ def test_a_stopped_worker_is_noticed_and_comes_back() -> None:
 
 def test_no_stop_is_fine_where_all_are_online_at_the_end() -> None:
     assert workers(watched([])).valid is Validity.YES
-    assert workers(watched([(3 * S, 8 * S)])).valid is Validity.YES
+    assert workers(watched([(0, 8 * S)])).valid is Validity.YES
+
+
+def test_a_worker_that_is_offline_for_a_while_without_any_fault_is_found() -> None:
+    assert kinds(workers(watched([(3 * S, 8 * S)]))) == ["offline-while-healthy"]
 
 
 @pytest.mark.parametrize(
@@ -326,8 +330,9 @@ def test_a_stop_shorter_than_the_bound_need_not_be_noticed() -> None:
 
 
 def test_a_worker_missing_only_lately_is_unknown() -> None:
-    """A leader elected just now has not heard of it yet."""
-    assert workers(watched([(86 * S, 99 * S)])).valid is Validity.UNKNOWN
+    """It may have been cut off, and has not found the leader yet."""
+    cut = fault(1, "partition", ["n1"], 70 * S, 88 * S)
+    assert workers(watched([(86 * S, 99 * S)], cut)).valid is Validity.UNKNOWN
 
 
 def test_a_worker_freed_only_lately_is_unknown() -> None:
@@ -336,7 +341,7 @@ def test_a_worker_freed_only_lately_is_unknown() -> None:
 
 
 def test_a_worker_that_is_gone_at_the_end_is_found_without_any_fault() -> None:
-    assert kinds(workers(watched([(50 * S, 99 * S)]))) == ["not-online-at-end"]
+    assert kinds(workers(watched([(50 * S, 99 * S)]))) == ["offline-while-healthy", "not-online-at-end"]
 
 
 def test_a_worker_that_is_still_harmed_is_not_accused() -> None:
