@@ -72,7 +72,7 @@ _NAMES = {
     "Memory does not grow with the number of requests": "memory-leak",
     "Processes end only when a fault ends them": "node-died unexpected-exit exits",
     "No node logs a line that its class forbids": "log-pattern logs",
-    "The leader knows which workers are online": "workers workers-offline",
+    "The leader knows which workers are online": "workers workers-offline heartbeat-lost",
     "Raft's safety rules hold at every event": "invariants",
     "Only one client at a time holds a lock": "two-holders",
     "What goes into a queue comes out once": "total-queue",

@@ -30,6 +30,7 @@ LIVENESS_BUGS = {
     "snapshot-once",
     "snapshot-flood",
     "snapshot-stops-timer",
+    "early-heartbeat",
 }
 SAFETY_BUGS = [
     name for name, mutant in MUTANTS.items() if name not in LIVENESS_BUGS and not mutant.only_simulated

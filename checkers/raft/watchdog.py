@@ -71,6 +71,7 @@ The numbers are sections of Raft's paper.
 - message-storm: a simulated second has at most 5,000 events, plus 50 for each operation. A snapshot is not sent five
   times within a second.
 - silent-worker: a worker sends heartbeats, and soon tries again after a failed one.
+- heartbeat-lost: a heartbeat that a leader has acknowledged resets the worker's silence at every later leader.
 - job-client, job-worker, job-scheduler, job-limits: that part of the code for jobs passes its drill
   (clusters/orchestrator/simulation/drills/).
 - node-files, node-keys, node-routes, node-transfers: so does that part of a node.

@@ -22,12 +22,14 @@ from crosswind.clusters.orchestrator import observer, sites
 from crosswind.clusters.orchestrator.distances import Distances
 from crosswind.clusters.orchestrator.simulation.draws import Draws
 from crosswind.clusters.orchestrator.simulation.drills.run import drill_violations, drills_of
+from crosswind.clusters.orchestrator.simulation.earlier import EarlierAgent
 from crosswind.clusters.orchestrator.simulation.executors import (
     FAILED_UPLOAD_EVERY,
     RARELY_FAILED_UPLOAD_EVERY,
     SimExecutor,
 )
 from crosswind.clusters.orchestrator.simulation.harms import POLL_S, Harms
+from crosswind.clusters.orchestrator.simulation.heartbeats import Heartbeats
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.simulation.network import Network, Pair
 from crosswind.clusters.orchestrator.simulation.node import BOOT_NS, JOB_LEASE_S, SimNode, ledger_term, terms
@@ -143,6 +145,9 @@ class SimCluster(Harms):
         self._nodes: dict[str, SimNode] = {}
         # The observer must exist before the nodes, because each node passes it to its checks.
         self.watching = watch(self.nodes, self._term_at, self._terms) if watch is not None else None
+        self.heartbeats: Heartbeats | None = None
+        if self.watching is not None and knobs.commits_heartbeats:
+            self.heartbeats = Heartbeats(self.watching)
         node_class = ShellNode if knobs.shell else SimNode
         for number, name in enumerate(self.nodes):
             self._nodes[name] = node_class(self, name, number, seed, knobs)
@@ -187,6 +192,8 @@ class SimCluster(Harms):
             for node in self._nodes.values():
                 if node.checks is not None:
                     node.checks.looks()
+                if self.heartbeats is not None:
+                    self.heartbeats.check(node)
             for worker in self._agents:
                 self._check_worker(worker)
             self.loop.at(self.loop.now_ns + LOOK_NS, self._run_periodic_checks)
@@ -558,7 +565,8 @@ class SimCluster(Harms):
             log_level="ERROR",
         )
         registry = SimRegistry({node: self._stub(name, node) for node in self.nodes})
-        agent = Agent(config, registry, Random(f"{self.seed}/worker/{name}/{self.starts[name]}"))
+        agent_class = Agent if self.knobs.commits_heartbeats else EarlierAgent
+        agent = agent_class(config, registry, Random(f"{self.seed}/worker/{name}/{self.starts[name]}"))
         self._agents[name] = self.loop.create_task(agent.run())
         if name in self._executors:
             self._executors[name].resume()

@@ -55,6 +55,7 @@ def test_a_run_that_was_stored_before_jobs_varied_repeats():
     plan = CORRECT.plan(3)
     stored = simulation.tuning(plan).knobs.to_json()
     del stored["varies_jobs"]
+    del stored["commits_heartbeats"]
     assert probe(plan, tuning=knobs.Tuning(knobs.from_json(stored))).trace_hash == 9791636611079211782
 
 

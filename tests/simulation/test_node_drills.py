@@ -35,7 +35,7 @@ def test_the_correct_code_passes():
         ("node-files", events.EventFile, "flush", "self._fd = _create(self._path)", "self._fd = -1"),
         ("node-files", wal.Wal, "_build_on", "if replayed.torn", "if not replayed.torn"),
         ("node-routes", http.HttpServer, "_redirect", "_peers.get(leader or", "_peers.get(leader and"),
-        ("node-routes", silence.ReplicatedRegistry, "report", "offset_s) * 1000", "offset_s) * 1001"),
+        ("node-routes", silence.ReplicatedRegistry, "_write_report", "offset_s) * 1000", "offset_s) * 1001"),
         ("node-files", snapshot_file, "_header", '"version": 1', '"version": 2'),
         ("node-routes", job_requests.JobRequests, "_redirect_worker", "leader_id ==", "leader_id !="),
         ("node-transfers", transport._Link, "_stream_snapshot", "finally:", "else:"),

@@ -1,6 +1,7 @@
 """A change of leader neither causes nor hides an offline worker, and the checker `workers` sees both."""
 
 import asyncio
+import json
 from dataclasses import replace
 
 import pytest
@@ -8,7 +9,13 @@ import pytest
 from crosswind.checkers.raft.workers import workers
 from crosswind.clusters.orchestrator.simulation import knobs, node
 from crosswind.clusters.orchestrator.simulator import SimCluster
+from crosswind.harness.adapters import orchestrator
+from crosswind.harness.planning.plan import Plan
+from crosswind.harness.run import run_plan
+from crosswind.harness.search.probe import probe
+from crosswind.nemesis.targets import links_of
 from crosswind.system.orchestrator.control_plane.registry import Registry
+from crosswind.system.orchestrator.mutants import planted
 from tests.checkers.build import fault, history, ops
 
 pytestmark = pytest.mark.slow
@@ -106,6 +113,92 @@ def test_a_broken_registry_is_found(monkeypatch, broken, up_s, kind):
     assert {anomaly.kind for anomaly in workers(watched("leader", up_s, 1)).anomalies} == {kind}
 
 
+def seen_with_isolated_leaders():
+    """Isolate the workers' leader just before each of three heartbeats. Return the states that leaders report."""
+    cluster = SimCluster(3, workers=True)
+    states = set()
+
+    async def isolate(leader):
+        links = links_of(leader, cluster.nodes)
+        cluster.network.cut(links, "packets")
+        while await cluster.leader() in (leader, None):
+            await asyncio.sleep(0.05)
+        cluster.network.mend(links)
+        await asyncio.sleep(0.4)
+
+    async def harm():
+        await asyncio.sleep(3)
+        first_leader = await cluster.leader()
+        stub = cluster._stub(cluster.workers[0], first_leader)
+        for _ in range(3):
+            heartbeat_ns = stub.called_ns + 5 * 10**9
+            while (leader := await cluster.leader()) != first_leader:
+                await isolate(leader)
+            await asyncio.sleep((heartbeat_ns - cluster.now_ns()) / 1e9 - 0.05)
+            await isolate(first_leader)
+        await asyncio.sleep(6)
+
+    async def watch():
+        await cluster.start()
+        harming = asyncio.ensure_future(harm())
+        while not harming.done():
+            if state := await cluster.worker_states():
+                states.update(state["workers"].values())
+            await asyncio.sleep(0.5)
+        await harming
+        await cluster.stop()
+
+    cluster.loop.run_until_complete(watch())
+    return states
+
+
+@pytest.mark.parametrize(
+    ("mutant", "states"), [(None, {"online"}), ("early-heartbeat", {"online", "offline"})]
+)
+def test_a_worker_whose_heartbeats_reach_isolated_leaders_stays_online(mutant, states):
+    with planted(mutant):
+        assert seen_with_isolated_leaders() == states
+
+
+@pytest.mark.parametrize(("mutant", "kinds"), [(None, set()), ("early-heartbeat", {"heartbeat-lost"})])
+def test_the_simulator_sees_a_single_lost_heartbeat(mutant, kinds):
+    plans = [Plan("register", ("churn",), seed, "simulator", rate=2.0, mutant=mutant) for seed in (1, 2, 3)]
+    assert {kind for plan in plans for kind in probe(plan).kinds} == kinds
+
+
+@pytest.mark.parametrize(
+    ("offline_s", "validity"), [(1.5, "yes"), (8, "no")], ids=["it finds the leader", "it stays away"]
+)
+def test_a_run_ends_only_when_a_worker_that_has_just_gone_offline_can_be_judged(
+    offline_s, validity, monkeypatch, tmp_path
+):
+    catch_up = orchestrator._Phases.catch_up
+    worker_states = SimCluster.worker_states
+    until_s = 0
+
+    async def lose_worker(phases):
+        nonlocal until_s
+        until_s = asyncio.get_running_loop().time() + offline_s
+        return await catch_up(phases)
+
+    async def states_without_worker(cluster):
+        states = await worker_states(cluster)
+        if states and cluster.loop.time() < until_s:
+            states["workers"][cluster.workers[0]] = "offline"
+        return states
+
+    monkeypatch.setattr(orchestrator._Phases, "catch_up", lose_worker)
+    monkeypatch.setattr(SimCluster, "worker_states", states_without_worker)
+    schedule = tmp_path / "schedule.json"
+    step = {"number": 0, "nemesis": "churn", "target": "leaders", "options": {"after_ms": 0, "for_ms": 500}}
+    schedule.write_text(
+        json.dumps([step | {"at_s": 1, "action": "inject"}, step | {"at_s": 3, "action": "heal"}])
+    )
+    plan = Plan("register", ("churn",), 1, "simulator", time_limit_s=3, schedule=str(schedule))
+    (verdict,) = (verdict for verdict in run_plan(plan, tmp_path).verdicts if verdict.checker == "workers")
+    assert verdict.valid == validity, verdict.summary
+
+
 def test_what_excuses_an_offline_worker_and_what_does_not():
     states = [
         {
@@ -137,3 +230,4 @@ def test_what_excuses_an_offline_worker_and_what_does_not():
 def test_saved_knobs_keep_their_registry():
     assert not knobs.from_json({"max_batch": 64}).shares_silence
     assert knobs.from_json(knobs.Knobs().to_json()).shares_silence
+    assert not knobs.from_json({"shares_silence": True}).commits_heartbeats

@@ -138,6 +138,18 @@ def test_registers_again_with_a_leader_that_forgot_it() -> None:
     asyncio.run(scenario())
 
 
+def test_the_first_heartbeat_follows_the_registration_without_an_interval() -> None:
+    async def scenario() -> None:
+        async with (
+            control_plane(1, heartbeat_interval_s=3600) as [leader],
+            agent(leader.address, heartbeat_interval_s=3600),
+        ):
+            await hears(leader, heartbeats=1)
+            assert leader.calls == [("RegisterWorker", WORKER), ("Heartbeat", WORKER)]
+
+    asyncio.run(scenario())
+
+
 def test_heartbeats_as_often_as_the_leader_asks() -> None:
     async def scenario() -> None:
         async with (

@@ -67,6 +67,7 @@ class Knobs:
     shares_silence:  whether leaders record in the log that a worker has stopped sending heartbeats. It is off for runs
                      that were saved without this setting, so that they replay exactly
     varies_jobs:     whether `jobs` does all that a user can, and drills follow it. It is off in the same way
+    commits_heartbeats: whether a leader commits a worker's heartbeat before it answers. It is off in the same way
     """
 
     max_batch: int = 64
@@ -85,6 +86,7 @@ class Knobs:
     shell: bool = False
     shares_silence: bool = True
     varies_jobs: bool = True
+    commits_heartbeats: bool = True
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -135,7 +137,11 @@ def from_json(said: Any) -> Knobs:
     if not knob_values:  # An empty object asks for today's defaults.
         return Knobs()
     # Saved knobs that lack one of these are older than its feature, so they must replay with it turned off.
-    arguments: Any = {"shares_silence": False, "varies_jobs": False} | knob_values
+    arguments: Any = {
+        "shares_silence": False,
+        "varies_jobs": False,
+        "commits_heartbeats": False,
+    } | knob_values
     return Knobs(**arguments)
 
 

@@ -14,6 +14,8 @@ from crosswind.clusters.orchestrator.simulation.calls import call_error
 from crosswind.clusters.orchestrator.simulation.checks import Checks
 from crosswind.clusters.orchestrator.simulation.disk import SimDisk
 from crosswind.clusters.orchestrator.simulation.draws import Draws
+from crosswind.clusters.orchestrator.simulation.earlier import EarlierRegistry
+from crosswind.clusters.orchestrator.simulation.heartbeats import Heartbeats
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.simulation.network import Network
 from crosswind.clusters.orchestrator.simulation.raft_links import SimRaftLinks
@@ -25,6 +27,7 @@ from crosswind.system.orchestrator.control_plane.requests import Proposal, Readi
 from crosswind.system.orchestrator.control_plane.silence import ReplicatedRegistry
 from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
 from crosswind.system.orchestrator.jobs.dispatcher import JobSettings
+from crosswind.system.orchestrator.pb.worker_pb2 import HeartbeatResponse
 from crosswind.system.orchestrator.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -84,6 +87,7 @@ class World(Protocol):
     network: Network
     raft_links: SimRaftLinks
     watching: Watching | None
+    heartbeats: Heartbeats | None
     keeps_events: bool
     nodes: tuple[str, ...]
     cluster_id: str
@@ -225,8 +229,7 @@ class SimNode:
         self.do(_no_input)
 
     def _make_handler(self, replica: Replica) -> Requests:
-        registry_class = ReplicatedRegistry if self._knobs.shares_silence else Registry
-        self.registry = registry_class(replica, OFFLINE_AFTER_S, lambda: self.local_ns() / 1e9)
+        self.registry = _registry_class(self._knobs)(replica, OFFLINE_AFTER_S, lambda: self.local_ns() / 1e9)
         world = self.world
         # Ticks come faster than in a real cluster, but jobs must still be remembered for an hour.
         retention_ticks = 3_600_000 // self._knobs.tick_ms
@@ -346,6 +349,9 @@ class SimNode:
             arrived_ns, send_reply = pending
             if checks is not None:
                 checks.answers(request, response, arrived_ns, committed_at_arrival)
+            is_acknowledged_heartbeat = isinstance(response, HeartbeatResponse) and response.known
+            if is_acknowledged_heartbeat and self.world.heartbeats is not None:
+                self.world.heartbeats.note_acknowledged(request.worker_id, self, arrived_ns)
             send_reply(response)
 
         self._take_request(self.replica, request, answer)
@@ -567,6 +573,12 @@ class SimNode:
             "applied_index": status.applied_index,
             "last_log_index": status.last_log_index,
         }
+
+
+def _registry_class(knobs: Knobs) -> type[Registry]:
+    if not knobs.shares_silence:
+        return Registry
+    return ReplicatedRegistry if knobs.commits_heartbeats else EarlierRegistry
 
 
 def _no_input(now_ns: int) -> None:

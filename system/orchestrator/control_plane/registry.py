@@ -59,6 +59,14 @@ class Registry:
         self._forget_earlier_terms()
         self._heard_s[worker_id] = self._now_s()
 
+    def knows(self, worker_id: str) -> bool:
+        """Return whether this node can take the worker's heartbeats. If not, the worker must register again."""
+        return worker_id in self._replica.machine.workers
+
+    def record_heartbeats(self) -> bytes | None:
+        """Return the command that must commit before a heartbeat is acknowledged, or None if none is replicated."""
+        return None
+
     def views(self) -> Iterator[WorkerView]:
         """Yield all registered workers, ordered by id."""
         self._forget_earlier_terms()

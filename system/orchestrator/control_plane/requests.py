@@ -137,9 +137,9 @@ class Requests:
             case worker_pb2.HeartbeatRequest():
                 return self._heartbeat(request.worker_id)
             case worker_pb2.RegisterWorkerRequest():
-                # The request shows that the worker is alive, so it counts as a heartbeat at once, even if its commit
-                # takes long. The registration itself is proposed by the last line of this method.
-                self._heartbeat(request.worker_id)
+                # The request shows that the worker is alive, so it counts at once, even if its commit takes long.
+                # The registration itself is proposed by the last line of this method.
+                self._hear(request.worker_id)
             case pb.OpenSessionRequest():
                 return Proposal(EntryKind.SESSION, _encode({"client": request.client_id}).encode())
         return _proposal(request)
@@ -162,6 +162,8 @@ class Requests:
             self._registry.hear(request.worker_id)
             interval_s = self._registry.offline_after_s / MISSED_HEARTBEATS
             return worker_pb2.RegisterWorkerResponse(index=applied.index, heartbeat_interval_s=interval_s)
+        if isinstance(request, worker_pb2.HeartbeatRequest):
+            return worker_pb2.HeartbeatResponse(known=True)
         if isinstance(request, pb.OpenSessionRequest):
             return pb.OpenSessionResponse(index=applied.index)
         return _RESPONSES[type(request)](**applied.result)
@@ -206,14 +208,21 @@ class Requests:
             last_log_index=status.last_log_index,
         )
 
-    def _heartbeat(self, worker_id: str) -> worker_pb2.HeartbeatResponse | Refusal:
+    def _heartbeat(self, worker_id: str) -> worker_pb2.HeartbeatResponse | Proposal | Refusal:
         status = self._replica.status()
         if status.role is not State.LEADER:
             return self.redirect(status.leader_id)
-        is_registered = worker_id in self._replica.machine.workers
-        if is_registered:
+        self._hear(worker_id)
+        if not self._registry.knows(worker_id):
+            return worker_pb2.HeartbeatResponse(known=False)
+        if command := self._registry.record_heartbeats():
+            return Proposal(EntryKind.COMMAND, command)
+        return worker_pb2.HeartbeatResponse(known=True)
+
+    def _hear(self, worker_id: str) -> None:
+        """Note that a worker is alive, if this node leads and the worker is registered."""
+        if self._replica.status().role is State.LEADER and worker_id in self._replica.machine.workers:
             self._registry.hear(worker_id)
-        return worker_pb2.HeartbeatResponse(known=is_registered)
 
 
 def _texts(message: Any) -> Iterator[tuple[str, str]]:

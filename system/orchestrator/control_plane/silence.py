@@ -6,8 +6,12 @@ The leader measures each worker's silence, and reports it through the log. The n
 report. A worker cannot send a heartbeat while no node leads. So time without a leader must never make a worker count
 as offline. Such time can raise a worker's silence to at most `offline_after_s` minus one heartbeat interval.
 
+A leader acknowledges a heartbeat only after a report of it has committed. An isolated leader can commit none, so the
+worker's call fails, and the worker looks for the next leader. With an early acknowledgement, the worker would wait for
+a whole interval, while the next leader counts its silence from an older heartbeat.
+
 With the default settings, the leader writes a report in three cases:
-- when a heartbeat has reset a worker's silence
+- when a heartbeat or a registration has reset a worker's silence
 - every 2.5 s while a worker's silence grows
 - four times a second while a worker's heartbeat is overdue, or this leader has not heard from the worker yet
 
@@ -86,6 +90,15 @@ class ReplicatedRegistry(Registry):
             return None
         return self._wall_s() - seen_ms / 1000
 
+    def knows(self, worker_id: str) -> bool:
+        # A report covers all workers, so a new leader can write none until it has applied those of earlier leaders.
+        return self._replica.is_current and super().knows(worker_id)
+
+    def record_heartbeats(self) -> bytes | None:
+        """Return a report with all heartbeats so far, whether one is due or not. The caller must propose it."""
+        self._update_silences()
+        return self._write_report()
+
     def report(self) -> bytes | None:
         """Return a command that records the time since each worker's last heartbeat, or None if no report is due."""
         if not self._replica.machine.workers or self._now_s() < self._next_report_s:
@@ -97,6 +110,9 @@ class ReplicatedRegistry(Registry):
         self._update_silences()
         if not any(map(self._is_due, self._silent_s)):
             return None
+        return self._write_report()
+
+    def _write_report(self) -> bytes:
         self._proposed_s = self._silent_s
         silent_ms = {name: math.ceil(silent_s * 1000) for name, silent_s in self._silent_s.items()}
         command: dict[str, object] = {"op": "worker_silence", "silent_ms": silent_ms}

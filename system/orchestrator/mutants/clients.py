@@ -1,4 +1,4 @@
-"""Bugs of sessions, and of the client."""
+"""Bugs of sessions, of the answers to clients and workers, and of the client."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ from typing import Any
 
 from crosswind.system.orchestrator.client import Client, Refused
 from crosswind.system.orchestrator.control_plane.replica import Replica
-from crosswind.system.orchestrator.control_plane.requests import Requests
+from crosswind.system.orchestrator.control_plane.requests import Refusal, Requests
 from crosswind.system.orchestrator.control_plane.state_machine import Applied, StateMachine
 from crosswind.system.orchestrator.mutants.mutant import Mutant, Place, before
+from crosswind.system.orchestrator.pb.worker_pb2 import HeartbeatResponse
 from crosswind.system.orchestrator.raft.log import LogEntry
 from crosswind.system.orchestrator.raft.records import Recovered
+from crosswind.system.orchestrator.raft.roles import State
 
 MACHINE = "crosswind.system.orchestrator.control_plane.state_machine:StateMachine"
 REPLICA = "crosswind.system.orchestrator.control_plane.replica:Replica"
@@ -70,6 +72,15 @@ def _change_the_answer(self: Requests, request: Any, applied: Applied) -> Any:
     return response
 
 
+def _acknowledge_at_once(self: Requests, worker_id: str) -> HeartbeatResponse | Refusal:
+    """Answer a heartbeat from the leader's memory. The next report carries it, but that may never commit."""
+    status = self._replica.status()
+    if status.role is not State.LEADER:
+        return self.redirect(status.leader_id)
+    self._hear(worker_id)
+    return HeartbeatResponse(known=worker_id in self._replica.machine.workers)
+
+
 CLIENTS = (
     Mutant(
         "R05",
@@ -106,5 +117,13 @@ CLIENTS = (
         "the leader changes replicated state while it answers",
         ("Raft paper, 2",),
         Place(REQUESTS, "_response", _change_the_answer),
+    ),
+    Mutant(
+        "R10",
+        "early-heartbeat",
+        "the leader acknowledges a worker's heartbeat before it is committed",
+        ("this orchestrator",),
+        Place(REQUESTS, "_heartbeat", _acknowledge_at_once),
+        unseen="a worker goes offline only if several leaders in a row lose its heartbeats",
     ),
 )

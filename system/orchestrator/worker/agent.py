@@ -80,7 +80,7 @@ class Agent:
     async def _heartbeat_until_lost(self) -> None:
         """Send heartbeats until the leader does not answer, no longer leads, or does not know this worker."""
         now_s = asyncio.get_running_loop().time
-        next_heartbeat_s = now_s() + self._interval_s
+        next_heartbeat_s = now_s() + self._first_delay_s()
         while True:
             await asyncio.sleep(next_heartbeat_s - now_s())
             next_heartbeat_s = now_s() + self._interval_s
@@ -98,6 +98,13 @@ class Agent:
                     "The leader does not know this worker, registering again", extra={"leader": leader}
                 )
                 return
+
+    def _first_delay_s(self) -> float:
+        """Return the time from a registration to the first heartbeat.
+
+        It is zero, because only an acknowledged heartbeat is sure to reset the worker's silence at the next leader.
+        """
+        return 0.0
 
     async def _send_registration(self, stub: WorkerRegistryServiceStub) -> worker_pb2.RegisterWorkerResponse:
         request = worker_pb2.RegisterWorkerRequest(
