@@ -10,12 +10,12 @@ import sys
 from collections.abc import Iterable
 from dataclasses import asdict
 
-from crosswind._threads import Thread, ThreadDump
+from crosswind._threads import ThreadDump
 from crosswind.clusters.machine import process_tree
 from crosswind.clusters.proxies.stacks import goroutines, jvm, python
 from crosswind.clusters.proxies.stacks.process import NoStack, Process
 
-_UNKNOWN_RUNTIME = "stacks are known for Go 1.20 to 1.26, the JVM and Python"
+_UNKNOWN_RUNTIME = f"stacks are known for {goroutines.RELEASES}, the JVM and Python"
 
 
 def dump_threads(pids: Iterable[int]) -> ThreadDump:
@@ -23,7 +23,9 @@ def dump_threads(pids: Iterable[int]) -> ThreadDump:
     dump = ThreadDump()
     for pid in pids:
         try:
-            dump.threads += _threads(Process(pid))
+            of_process = _dump_of(Process(pid))
+            dump.threads += of_process.threads
+            dump.problems += of_process.problems
         except NoStack as reason:
             dump.problems.append(str(reason))
         except TimeoutError:
@@ -35,22 +37,22 @@ def dump_threads(pids: Iterable[int]) -> ThreadDump:
     return dump
 
 
-def _threads(process: Process) -> list[Thread]:
-    """Return the threads of a process, or [] if it is another kind of program, such as a shell."""
+def _dump_of(process: Process) -> ThreadDump:
+    """Return the threads of a process, or none if it is another kind of program, such as a shell."""
     state = process_tree.process_state(process.pid)
     if state in process_tree.ENDED:
-        return []
+        return ThreadDump()
     if state == "T" and not process_tree.is_traced(process.pid):
         raise NoStack(f"process {process.pid} is paused")
     if python.has_hook(process):
-        return python.threads(process)
+        return ThreadDump(python.threads(process))
     if jvm.is_jvm(process):
-        return jvm.threads(process)
+        return ThreadDump(jvm.threads(process))
     if goroutines.is_go(process):
-        return goroutines.threads(process)
+        return goroutines.dump(process)
     if process.runtime == "python":
         raise NoStack("Python gives its stacks only outside containers, and if its command keeps PYTHONPATH")
-    return []
+    return ThreadDump()
 
 
 if __name__ == "__main__":

@@ -24,7 +24,7 @@ _PCDATA_INLINED_CALL = 2
 _FUNCDATA_INLINE_TREE = 3
 _INLINED_CALL_BYTES = 16
 _MAX_FRAMES = 200
-_UNKNOWN = "lines are known for Python, Node, Ruby, PHP, the JVM, and Go 1.20 to 1.26"
+_UNKNOWN = "lines are known for Python, Node, Ruby, PHP, the JVM, and Go 1.20 to 1.27"
 
 
 def stack(process: Process, descriptor: int) -> Stack:
@@ -91,14 +91,14 @@ def tables_of(process: Process) -> _Tables:
             with contextlib.suppress(OSError):
                 magic, names_offset = process.read("I28xQ", header)
                 if magic == _MAGIC and names_offset == names - header:
-                    return _Tables(process, module=process.read("41Q", start + 8 * index))
+                    return _Tables(process, module=process.read("44Q", start + 8 * index))
     raise NoStack(_UNKNOWN)
 
 
 class _Tables:
     """The tables that map an instruction to its function, file and line.
 
-    module: the first 41 words of the struct moduledata. A slice takes three: its address, length and capacity
+    module: the first 44 words of the struct moduledata. A slice takes three: its address, length and capacity
     """
 
     def __init__(self, process: Process, module: tuple[int, ...]) -> None:
@@ -111,7 +111,10 @@ class _Tables:
         self._functions = module[13]  # pclntable
         function_index, function_count = module[16:18]  # ftab
         self._code = module[22]  # text
-        self._function_data = module[40]  # gofunc
+        # Go 1.27 has three more words before gofunc. The first is a length, where earlier releases have the address at
+        # which the types end.
+        types, end_or_length = module[37:39]
+        self._function_data = module[40 if end_or_length >= types else 43]  # gofunc
         (self._instruction_size,) = process.read("6xB", header)
 
         # The index has two offsets for each function: that of its code, and that of its struct _func.

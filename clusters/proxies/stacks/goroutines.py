@@ -13,11 +13,12 @@ import time
 from collections.abc import Iterator
 from functools import cache
 
-from crosswind._threads import Frame, Thread
+from crosswind._threads import Frame, Thread, ThreadDump
 from crosswind.clusters.machine import process_tree
 from crosswind.clusters.proxies.stacks.go import tables_of
 from crosswind.clusters.proxies.stacks.process import NoStack, Process, Stack
 
+RELEASES = "Go 1.20 to 1.27"
 # The start of the struct g: the bounds of its stack, its thread, the saved stack pointer and instruction, and a pointer
 # to the struct itself.
 _GOROUTINE = "2Q32x4Q"
@@ -47,8 +48,11 @@ def is_go(process: Process) -> bool:
     return True
 
 
-def threads(process: Process) -> list[Thread]:
-    """Return a program's goroutines. It stands still meanwhile. Raises NoStack or OSError."""
+def dump(process: Process) -> ThreadDump:
+    """Return a program's goroutines. It stands still meanwhile. Raises NoStack or OSError.
+
+    A stack that breaks off would point to the wrong code, so its goroutine is only counted.
+    """
     reader = _Reader(process)
     for _ in range(_ATTEMPTS):
         with _stopped(process):
@@ -60,10 +64,18 @@ def threads(process: Process) -> list[Thread]:
     files = _with_goroot({frame for _, stack in stacks for frame in stack})
     goroutines = []
     for state, stack in stacks:
+        if not stack and state != _RUNNING:
+            continue
         # The compiler wraps the call of a `go` statement in a function of its own.
         frames = tuple(Frame(files[file], line, name) for file, line, name in stack if ".gowrap" not in name)
         goroutines.append(Thread("goroutine", frames, state))
-    return goroutines
+    if len(goroutines) == len(stacks):
+        return ThreadDump(goroutines)
+    problem = (
+        f"{len(stacks) - len(goroutines)} of {len(stacks)} goroutines are left out, since their stacks could not be"
+        f" read to the end; stacks are known for {RELEASES}"
+    )
+    return ThreadDump(goroutines, [problem])
 
 
 @contextlib.contextmanager
@@ -104,14 +116,14 @@ class _Reader:
         self._frame_bytes = cache(self._tables.frame_bytes)
 
     def stacks(self) -> Iterator[tuple[str, Stack]]:
-        """Yield the state and the stack of each goroutine. The stack of one that runs may be empty."""
+        """Yield the state and the stack of each goroutine. A stack that cannot be read is empty."""
         registers = self._registers()
         for goroutine in self._all_goroutines():
             low, high, thread, stack_pointer, instruction, _ = self._process.read(_GOROUTINE, goroutine)
             if low < stack_pointer < high:
                 stack = self._walk(stack_pointer, instruction, high)
                 functions = [name for _, _, name in stack]
-                if stack and _ENDED not in functions:
+                if _ENDED not in functions:
                     yield next((_STATES[name] for name in functions if name in _STATES), ""), stack
             elif thread:
                 stacks = (self._walk(pointer, at, high) for pointer, at in registers if low < pointer < high)
@@ -151,14 +163,15 @@ class _Reader:
         return registers
 
     def _walk(self, stack_pointer: int, instruction: int, high: int) -> Stack:
+        """Return the calls up to the goroutine's start, or the innermost of very many. Return [] if they break off."""
         stack = Stack()
         is_return_address = False
         with contextlib.suppress(NoStack, OSError):
-            while self._tables.has(instruction) and stack_pointer < high and len(stack) < _MAX_FRAMES:
+            while self._tables.has(instruction) and stack_pointer < high:
                 stack += self._frames(instruction - 1 if is_return_address else instruction)
                 _, _, function = stack[-1]
-                if function == "runtime.goexit":
-                    break
+                if function == "runtime.goexit" or len(stack) >= _MAX_FRAMES:
+                    return stack
                 is_return_address = function != "runtime.asyncPreempt"
 
                 frame_bytes = self._frame_bytes(instruction)
@@ -169,5 +182,5 @@ class _Reader:
                     (instruction,) = self._process.read("Q", stack_pointer)
                     stack_pointer += frame_bytes
                 else:  # The caller is only in a register.
-                    break
-        return stack
+                    return stack
+        return Stack()

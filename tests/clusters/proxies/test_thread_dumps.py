@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from crosswind.clusters.machine.process_tree import STILL, process_state
+from crosswind.clusters.proxies.stacks import go
 from crosswind.clusters.proxies.stacks.dump import dump_threads
 from crosswind.clusters.proxies.stacks.python import with_hook
 from crosswind.clusters.proxies.stacks.user_code import with_user_code
@@ -66,7 +67,29 @@ def test_go(tmp_path, flags):
     ]
     with running(program) as pid:
         holder, *_ = expect_stacks(pid, expected)
+        dump = dump_threads([pid])
     assert holder.calls[1:] == ("stuck.go:26 commit",)
+    assert dump.problems == []
+    assert outermost_calls(dump) == {"runtime.goexit"}
+
+
+def outermost_calls(dump):
+    return {thread.frames[-1].function for thread in dump.threads if thread.frames}
+
+
+@pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
+def test_a_release_of_go_with_other_tables_gets_no_partial_stacks(tmp_path, monkeypatch):
+    class MovedTables(go._Tables):
+        def __init__(self, process, module):
+            super().__init__(process, module)
+            self._function_data = 0
+
+    monkeypatch.setattr(go, "_Tables", MovedTables)
+    subprocess.run(["go", "build", "-o", tmp_path / "stuck", PROGRAMS / "stuck.go"], check=True)
+    with running(tmp_path / "stuck") as pid:
+        dump = dump_threads([pid])
+    assert outermost_calls(dump) <= {"runtime.goexit"}
+    assert "could not be read to the end" in dump.problems[0]
 
 
 @pytest.mark.skipif(not shutil.which("javac"), reason="needs a JDK")
@@ -91,6 +114,24 @@ def test_python():
     ]
     with running(sys.executable, PROGRAMS / "stuck.py") as pid:
         expect_stacks(pid, expected)
+
+
+def test_python_stays_in_pause_until_a_signal_of_its_own():
+    program = PROGRAMS / "paused.py"
+    with subprocess.Popen(
+        [sys.executable, program], env=with_hook(os.environ), stdout=subprocess.PIPE
+    ) as process:
+        try:
+            assert b"ready\n" in process.stdout
+            for _ in range(3):
+                expect_stacks(process.pid, [(1, "at `signal.pause()`", "paused.py:7 <module>")])
+            # A signal that comes just before the process waits again wakes nothing.
+            while process.poll() is None:
+                process.send_signal(signal.SIGUSR1)
+                time.sleep(0.05)
+            assert process.stdout.read() == b"woken\n"
+        finally:
+            process.kill()
 
 
 def test_python_without_the_hook_gets_no_signal():

@@ -15,8 +15,24 @@ from types import FrameType
 SIGNAL = 57
 ANSWER = "/dev/shm/crosswind-threads-"
 
+_plain_pause = signal.pause
+_answer_count = 0
+
+
+def _pause() -> None:
+    """Wait for a signal other than ours. Many servers end when `signal.pause` returns, and Python does not retry it."""
+    while True:
+        earlier_count = _answer_count
+        _plain_pause()
+        if _answer_count == earlier_count:
+            return
+
 
 def _answer(_signal: int, interrupted: FrameType | None) -> None:
+    global _answer_count  # noqa: PLW0603
+    _answer_count += 1
+    if interrupted and interrupted.f_code is _pause.__code__:
+        interrupted = interrupted.f_back
     with contextlib.suppress(Exception):  # The interrupted code would get it.
         import json
         import tempfile
@@ -68,6 +84,7 @@ def _tasks() -> list[tuple[str, list[FrameType]]]:
 if __name__ == "sitecustomize":
     with contextlib.suppress(ValueError, OSError):  # An embedded interpreter may not handle signals.
         signal.signal(SIGNAL, _answer)
+        signal.pause = _pause
     # This file hides the user's own of the same name, so import that one now.
     sys.path[:] = [folder for folder in sys.path if folder != __file__.rpartition("/")[0]]
     _this_module = sys.modules.pop(__name__)
