@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from crosswind.checkers.history import FaultWindow
 from crosswind.checkers.raft.liveness.causes.cause import stored_cause
+from crosswind.checkers.runs.exits import KIND as UNEXPECTED_EXIT
 from crosswind.checkers.runs.replicas import KIND as REPLICAS_DIFFER
 from crosswind.checkers.runs.stale_reads import LINEARIZABLE_WRITES
 from crosswind.checkers.verdict import Anomaly, Verdict
@@ -50,7 +51,7 @@ __all__ = [
 # A title explains the steps of a cycle up to this length. For a longer cycle, it only names the first operations.
 _MAX_STEPS_TOLD = 3
 _MAX_OPS_NAMED = 8
-# The maximum length of a title that quotes a failed check or a crash.
+# The maximum length of a title that quotes a failed check or a log.
 _MAX_QUOTED = 300
 # A message may name an event's place in the node's log. The event's row has it too.
 _LOG_POSITION = re.compile(r" \([^\s()]+ \(boot \d+, event \d+\)\)| \(boot \d+, event \d+\)")
@@ -164,6 +165,9 @@ class RunFinding:
     def title(self) -> str:
         """Return the first sentence of the anomaly's message, or the dependencies of a cycle of transactions."""
         steps = self.anomaly.cycle
+        # The reason of a node's exit is usually at the end of its error.
+        if self.anomaly.kind == UNEXPECTED_EXIT:
+            return self.message
         if self.anomaly.kind in QUOTING:
             return words.shorten(self.message, _MAX_QUOTED)
         if stored_cause(self.anomaly) or self.anomaly.kind == REPLICAS_DIFFER:

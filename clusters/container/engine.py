@@ -201,7 +201,7 @@ class Engine:
     async def last_lines(self, name: str, count: int = 5) -> str:
         """Return the last lines of a container's output, to append to an error message."""
         excerpt = [line for log in await self.logs(name) for line in crashes.excerpt(log, count)]
-        lines = "".join(f"\n  {line[:300]}" for line in excerpt)
+        lines = "".join(f"\n  {crashes.quoted(line)}" for line in excerpt)
         return f"; its last lines:{lines or ' none'}"
 
     async def read(self, name: str, directory: str) -> dict[str, bytes]:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from itertools import takewhile
 
 # Only this much of a log's end is searched.
 TAIL_BYTES = 2**20
 # After this many ordinary lines, the program has survived an error, or was started again.
 SURVIVED_LINES = 20
+# A message is quoted up to this length. An error that wraps others easily has several hundred characters.
+MAX_QUOTED = 2000
 
 _MESSAGE = re.compile(
     r"^(panic: |fatal error: |SIG[A-Z]+: )"  # Go
@@ -35,13 +38,30 @@ def message(lines: Sequence[str]) -> str:
             unindented_lines = (later for later in lines[index + 1 :] if later[:1].strip())
             return next(unindented_lines, "")
         if _MESSAGE.search(line):
-            line_count = 2 if line.endswith(":") else 1  # Rust's message continues in the next line
-            return " ".join(part.strip() for part in lines[index : index + line_count])
+            return " ".join(part.strip() for part in _lines_of_message(lines[index:]))
         if not _STACK.match(line):
             ordinary_lines += 1
         if ordinary_lines > SURVIVED_LINES:
             break
     return ""
+
+
+def _lines_of_message(lines: Sequence[str]) -> Sequence[str]:
+    """Return those of the first lines that belong to the message which begins there."""
+    first, *later = lines
+    if first.startswith("panic: "):  # Go indents the further lines of an error.
+        return [first, *takewhile(lambda line: line.startswith("\t"), later)]
+    return lines[:2] if first.rstrip().endswith(":") else [first]  # Rust's message is in the next line.
+
+
+def quoted(text: str) -> str:
+    """Return a message, without its middle if it is very long. The reason of a wrapped error is at its end."""
+    if len(text) <= MAX_QUOTED:
+        return text
+    half = MAX_QUOTED // 2
+    # The end begins with a whole word, since a part of a secret would not be recognized and hidden.
+    _, _, end = text[-half:].partition(" ")
+    return f"{text[:half]} … {end}"
 
 
 def tail(log: bytes) -> list[str]:

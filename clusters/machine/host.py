@@ -109,10 +109,10 @@ def output(directory: Path) -> list[bytes]:
 
 
 def last_line(logs: Sequence[bytes]) -> str:
-    """Return the crash message in the logs, or else their last line, shortened. stderr is preferred to stdout."""
+    """Return the crash message in the logs, or else their last line. stderr is preferred to stdout."""
     tails = [lines for lines in map(crashes.tail, reversed(logs)) if lines]
     candidates = [*map(crashes.message, tails), *(lines[-1] for lines in tails)]
-    return next(filter(None, candidates), "").strip()[:200]
+    return crashes.quoted(next(filter(None, candidates), "").strip())
 
 
 def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str | None:

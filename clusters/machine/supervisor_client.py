@@ -116,4 +116,4 @@ def last_lines(*logs: Path, count: int = 5) -> str:
             lines += crashes.excerpt(file.read(), count)
     if not lines:
         return ""
-    return "; its last lines:\n" + "\n".join(f"  {line[:300]}" for line in lines)
+    return "; its last lines:\n" + "\n".join(f"  {crashes.quoted(line)}" for line in lines)

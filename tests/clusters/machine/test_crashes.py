@@ -38,6 +38,18 @@ def test_the_message_is_quoted_once(before, message, after, tmp_path):
     assert last_lines(log).count(message) == 1
 
 
+def test_a_very_long_error_keeps_its_start_and_its_reason():
+    quoted = host.last_line([b"cannot start: " + b"in a step: " * 1000 + b"bad checksum\n"])
+    assert quoted.startswith("cannot start: ")
+    assert quoted.endswith("bad checksum")
+    assert len(quoted) < 2100
+
+
+def test_a_panic_of_several_lines_is_quoted_whole():
+    log = b"panic: cannot start\n\tbad checksum\n\ngoroutine 1 [running]:\nmain.main()\n\t/a/main.go:5\n"
+    assert host.last_line([log]) == "panic: cannot start bad checksum"
+
+
 def test_a_server_may_choose_its_exit_code_after_sigterm():
     assert all(map(host.obeyed, (0, 1, -15, 143)))
     assert not any(map(host.obeyed, (None, -9, 137, -11, 139)))
