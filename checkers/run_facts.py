@@ -192,6 +192,7 @@ class ReplicaFacts(TypedDict, total=False):
     standstill: ReplicaStandstill
     problems: dict[str, str]  # {node: why it last gave no state}
     missed_at_end: list[str]
+    malformed: dict[str, str]  # {node: what was wrong with its first answer that was no state}
     unusable: str  # why the method is taken for one with another purpose
 
 

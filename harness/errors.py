@@ -53,6 +53,10 @@ class SharedDataError(RehearsalError):
         self.workloads = workloads
 
 
+class MalformedStateError(RehearsalError):
+    """Raised if the class's `state` returns something else than an index and data."""
+
+
 class LeftoversError(RehearsalError):
     """Raised if the system holds data of a workload before any client of the run has written."""
 

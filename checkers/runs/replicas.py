@@ -34,8 +34,19 @@ def why_not_compared(history: History) -> str | None:
     if unusable := facts.get("unusable"):
         return f"replicas were not compared by `state`: {unusable}"
     is_alone = len(history.facts.get("nodes", ())) == 1
-    if is_alone and not facts["across_restarts"] and not _difference_in(facts):
+    has_answered = bool(facts["agreed"]) and not facts.get("malformed")
+    if is_alone and has_answered and not facts["across_restarts"] and not _difference_in(facts):
         return "the `state` of a single node is compared only across a restart; use --nemesis=idle-restart"
+    return None
+
+
+def why_malformed(facts: ReplicaFacts) -> str | None:
+    """Return what `state` has returned in place of a state, with the remedy, or None if it never has."""
+    for node, problem in sorted(facts.get("malformed", {}).items()):
+        return (
+            f"the `state` of {node} is malformed: {problem}. Let `state(node)` return (applied index, data), such as"
+            " (7, {'x': 1}); if the method has another purpose, rename it"
+        )
     return None
 
 
@@ -51,6 +62,8 @@ def replicas(history: History) -> Verdict:
         verdicts.append(_judge_difference(history, difference, summary, has_lasted=True))
     if standstill := facts.get("standstill"):
         verdicts.append(_judge_standstill(history, standstill, summary))
+    if mistake := why_malformed(facts):
+        verdicts.append(conclude(NAME, summary, unknown=[mistake]))
     if difference := facts.get("brief_difference"):
         verdicts.append(_judge_difference(history, difference, summary, has_lasted=False))
     if verdicts:
@@ -134,6 +147,8 @@ def _why_vacuous(facts: ReplicaFacts) -> str | None:
     if problems := facts.get("problems"):
         node = min(problems)
         detail = f"`state` of {node}: {problems[node]}"
+    elif not facts["agreed"]:
+        detail = "`state` returned None for each node; let it return (applied index, data)"
     elif not facts.get("index_grew"):
         detail = "the index never grew; let `state` return that of the last applied entry"
     else:

@@ -8,12 +8,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from crosswind._polling import until
+from crosswind.checkers.runs.replicas import why_malformed
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.clients.client import describe
 from crosswind.harness.clients.comparison import MIN_SIGHTINGS, Comparison, Sample
 from crosswind.harness.clients.load import Load
-from crosswind.harness.clients.states import WrongShape, shown_index, state_of
+from crosswind.harness.clients.states import NoData, WrongShape, shown_index, state_of
 from crosswind.harness.clock import now_s
+from crosswind.harness.errors import MalformedStateError
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.states import serving
 from crosswind.reports.secrets import hide
@@ -49,7 +51,6 @@ class Replicas:
         self._comparison = Comparison()
         self._facts = self._comparison.facts
         self._nodes_without_replica: set[str] = set()  # `state` has last returned None for these.
-        self._has_raised = False
         # The indices of the nodes that gave a state in the last comparison.
         self._indices: dict[str, tuple[int, ...]] = {}
         self._goal: _Goal | None = None
@@ -75,16 +76,13 @@ class Replicas:
         self._load.facts["replicas"] = self._facts
 
     async def before_faults(self) -> None:
-        """Compare the replicas, or give `state` up if its answers show that it has another purpose."""
+        """Compare the replicas, and go on with that beside the load. Raises MalformedStateError."""
         if self._state is None:
             return
         await self._compare_once()
-        if self._facts["agreed"] or self._has_raised:
-            self._load.observers.append(self._beside_load)
-        else:
-            problem = next(iter(self._facts.get("problems", {}).values()), "it returned None for each node")
-            self._facts["unusable"] = f"{problem}; let `state(node)` return (applied index, data)"
-            self._state = None
+        if mistake := why_malformed(self._facts):
+            raise MalformedStateError(mistake)
+        self._load.observers.append(self._beside_load)
 
     async def _beside_load(self, stop: asyncio.Event) -> None:
         """Compare in the background, so that no fault has to wait for a comparison."""
@@ -256,11 +254,14 @@ class Replicas:
                     self._nodes_without_replica.add(name)
                     return None
                 states.append(await asyncio.to_thread(state_of, answer))
-        except WrongShape as error:
+        except NoData as error:
             problems[name] = str(error)
             return None
+        except WrongShape as error:
+            problems[name] = str(error)
+            self._facts.setdefault("malformed", {}).setdefault(name, str(error))
+            return None
         except Exception as error:  # A node may fail in any way. The verdict names one that never answers.
-            self._has_raised = True
             problems[name] = hide(describe(error))
             return None
 

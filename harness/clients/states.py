@@ -42,6 +42,10 @@ class WrongShape(Exception):
     """Raised if `state` returns something else than an index and data. It quotes no value, which may be a secret."""
 
 
+class NoData(WrongShape):
+    """Raised if the data is None. A node may say so until it has applied its first write, also after a restart."""
+
+
 class State(NamedTuple):
     """The applied state of one node at one moment. Most indices have a single part."""
 
@@ -55,9 +59,14 @@ def state_of(answer: object) -> State:
         raise WrongShape(f"it returned a value of type {type(answer).__name__} that is no pair")
     index, data = answer
     parts = index if isinstance(index, tuple) else (index,)
-    if not parts or any(type(part) is not int for part in parts):
-        raise WrongShape(f"its index has the type {type(index).__name__}, not int")
-    if data is None or isinstance(data, bool):
+    if not parts:
+        raise WrongShape("its index is an empty tuple")
+    for part in parts:
+        if type(part) is not int:
+            raise WrongShape(f"its index has the type {type(part).__name__}, not int")
+    if data is None:
+        raise NoData("its data is None")
+    if isinstance(data, bool):
         raise WrongShape(f"its data is {data}")
     return State(parts, _copy(data))
 

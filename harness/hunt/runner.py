@@ -32,7 +32,13 @@ from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError, ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.commands import pasteable
-from crosswind.harness.errors import LeftoversError, PlanError, RehearsalError, SharedDataError
+from crosswind.harness.errors import (
+    LeftoversError,
+    MalformedStateError,
+    PlanError,
+    RehearsalError,
+    SharedDataError,
+)
 from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.hunt.follow_up import AGAIN, folded, steps_of, write_again
 from crosswind.harness.hunt.job import GRACE_S, Job, JobResult
@@ -370,7 +376,7 @@ def _has_broken(run: Run, outcome: Outcome, error: BaseException | None) -> bool
         return True
     if isinstance(error, (KeyboardInterrupt, ClusterError, RecordError)):
         return False
-    if isinstance(error, LeftoversError):
+    if isinstance(error, (LeftoversError, MalformedStateError)):
         return True
     if isinstance(error, RehearsalError):
         # A definite refusal means that the workload is unsupported. An operation without an answer does not.

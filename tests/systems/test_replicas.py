@@ -8,7 +8,7 @@ from benchmarks.etcd_raft_store.build import build
 from benchmarks.scenarios.bugs import Edit
 from benchmarks.scenarios.bugs import build as build_tutorial
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.errors import PlanError
+from crosswind.harness.errors import PlanError, RehearsalError
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from tests.required import lacking
@@ -165,11 +165,35 @@ def test_a_store_without_snapshots_passes_and_is_told_how_to_get_one(run, tmp_pa
     assert "answered no read" not in warnings
 
 
-def test_a_state_with_another_purpose_changes_no_verdict(run):
-    role = Edit("store.py", 'return reply["applied"], reply["data"]', 'return "follower"')
-    verdicts = run([role, WITHOUT_RAFT], "none", time_limit_s=3)
-    assert not_passed(verdicts) == []
-    assert "replicas were not compared" in " ".join(verdicts["coverage"].warnings)
+def with_state(expression):
+    return [Edit("store.py", 'return reply["applied"], reply["data"]', f"return {expression}"), WITHOUT_RAFT]
+
+
+def test_an_index_as_text_is_an_error(run):
+    with pytest.raises(
+        RehearsalError, match=r"node-1 is malformed: its index has the type str, not int\. Let"
+    ):
+        run(with_state('str(reply["applied"]), node.name'), "none", time_limit_s=3)
+
+
+@pytest.mark.parametrize(
+    ("expression", "expected", "text"),
+    [
+        ("None", Validity.VACUOUS, "returned None for each node"),
+        ('reply["applied"], None', Validity.VACUOUS, "its data is None"),
+        (
+            'reply["applied"], reply["data"] if reply["applied"] < 50 else False',
+            Validity.UNKNOWN,
+            "malformed",
+        ),
+        ('reply["applied"], reply["data"] or None', Validity.YES, "agreed"),
+    ],
+    ids=["never", "no-data", "malformed-later", "no-data-at-first"],
+)
+def test_a_run_passes_only_if_state_keeps_giving_states(run, expression, expected, text):
+    verdict = run(with_state(expression), "none", time_limit_s=3)["replicas"]
+    assert verdict.valid is expected
+    assert text in verdict.summary
 
 
 def test_indices_that_are_never_equal_are_vacuous(run):

@@ -129,6 +129,20 @@ def test_a_replica_that_stands_still_fails_unless_its_files_were_damaged(name, v
     assert "a stayed at index 5" in " ".join([verdict.summary, *verdict.warnings])
 
 
+@pytest.mark.parametrize("nodes", ["a", "ab"])
+def test_one_malformed_state_keeps_a_run_from_passing(nodes):
+    history = compared([sample(node, 5, 1) for node in nodes], nodes=nodes)
+    history.facts["replicas"]["malformed"] = {"a": "its data is True"}
+    assert why_not_compared(history) is None
+    assert replicas(history).valid is Validity.UNKNOWN
+
+
+def test_a_single_node_that_gives_no_state_is_vacuous():
+    history = History(ops(), facts={"nodes": ["a"], "replicas": Comparison().facts})
+    assert why_not_compared(history) is None
+    assert replicas(history).valid is Validity.VACUOUS
+
+
 def test_a_single_node_without_a_restart_gets_a_warning():
     assert "idle-restart" in why_not_compared(compared([sample("a", 5, 1)], nodes="a"))
 
