@@ -33,6 +33,7 @@ from crosswind.harness.clock import Clock, now_s
 from crosswind.harness.injection.back_to_back import BackToBack
 from crosswind.harness.injection.background import Background
 from crosswind.harness.injection.injector import Injector
+from crosswind.harness.injection.raft_injector import RaftInjector
 from crosswind.harness.injection.unsynced import ignored_losses, without_loss
 from crosswind.harness.planning.plan import Plan, Planner
 from crosswind.harness.planning.time_budget import SLOW_START_S
@@ -498,6 +499,17 @@ class Trial:
         if self.plan.back_to_back:
             faults = self.schedule if self._is_schedule_given else self._turns(cluster)
             return BackToBack(faults, cluster, self.recorder, self.plan, phases.after_step)
+        if self.plan.subject.stall_limit_s:
+            return RaftInjector(
+                self.schedule,
+                cluster,
+                self.recorder,
+                self.plan,
+                done_within_s=self._system.step_s,
+                after_step=phases.after_step,
+                is_drawn=not self._is_schedule_given,
+                has_equal_nodes=self.facts["equal_nodes"],
+            )
         return Injector(
             self.schedule,
             cluster,

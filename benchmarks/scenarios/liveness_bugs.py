@@ -1,4 +1,4 @@
-"""Ten bugs of liveness from public reports, each adapted to the tutorial's store (examples/raft)."""
+"""Bugs of liveness in the tutorial's store (examples/raft). Ten are adapted from public reports."""
 
 from __future__ import annotations
 
@@ -120,6 +120,26 @@ _DRAWS_ONCE = """	if r.timeout == 0 {
 	r.electionDue = time.Now().Add(r.timeout)
 """
 _SKIPS_REQUEST = "\tif p.matchIndex == r.lastIndex() && p.committed == r.commitIndex {\n\t\treturn nil\n\t}\n"
+
+_CALL_UNDER_LOCK = """func (r *Raft) call(p *peer, request *pb.AppendRequest) (*pb.AppendReply, error) {
+	r.Lock()
+	defer r.Unlock()
+	return p.client.AppendEntries(context.Background(), request)
+}
+
+"""
+# These two stall at any outage, so a test of plain faults meets them before a test of liveness does.
+COMMITS_WITH_ALL = [Edit("raft.go", "r.isMajority(replicas)", "replicas > len(r.peers)")]
+CALLS_UNDER_LOCK = [
+    Edit("raft.go", "p.client.AppendEntries(ctx, request)", "r.call(p, request)"),
+    Edit(
+        "raft.go",
+        "\t\t\tctx, cancel := context.WithTimeout(context.Background(), electionTimeout)\n\t\t\tif",
+        "\t\t\tif",
+    ),
+    Edit("raft.go", "\t\t\tcancel()\n", ""),
+    _before(_FUNCTIONS, _CALL_UNDER_LOCK),
+]
 
 LIVENESS_BUGS: tuple[LivenessBug, ...] = (
     # Promise 2: kill a follower for two seconds during writes, and restart it under the same leader.

@@ -34,7 +34,6 @@ from crosswind.checkers.run_facts import BackToBackFacts, RunFacts, StartedPair
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
 from crosswind.harness.injection.injector import SERVES_WITHIN_S, Injector
-from crosswind.harness.injection.quorum import leaves_quorum
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.protocols import Cluster
 from crosswind.nemesis import NEMESES
@@ -393,7 +392,7 @@ class BackToBack(Injector):
 
         For example, a Raft repairs a follower's log for 24 s before it commits again. A heal after 3 s would hide that.
         """
-        self.awaits_write = math.isinf(max_hold_s) and self._promises_writes()
+        self.awaits_write = math.isinf(max_hold_s) and bool(self._stall_limit_s) and self._keeps_quorum()
         try:
             await self._wait_for_first_failover()
             with contextlib.suppress(TimeoutError):
@@ -404,31 +403,6 @@ class BackToBack(Injector):
                 await self._wait_for_write()
         finally:
             self.awaits_write = False
-
-    def _promises_writes(self) -> bool:
-        """Return whether the system must acknowledge writes under the one active fault."""
-        if not self._stall_limit_s or len(self._active_faults) > 1:
-            return False
-        effects = in_force(self._cluster)
-        return leaves_quorum(self._cluster.nodes, effects.silenced, effects.cut)
-
-    async def _wait_for_write(self) -> None:
-        """Wait until a write succeeds, or the system has had `catch_up_s` and the time for which the host lagged."""
-        limit = in_force(self._cluster).limit
-        assert limit, "a run sets its limit before its faults"
-        is_over = limit.start()
-
-        def write_count() -> int:
-            # A user's workload does not say which of its operations write.
-            return self._recorder.writes or self._recorder.counts["ok"]
-
-        earlier_count = write_count()
-        await until(
-            lambda: write_count() > earlier_count or is_over(),
-            math.inf,
-            POLL_S,
-            what="a write under the fault",
-        )
 
     async def _wait_for_first_failover(self) -> None:
         """Wait up to the end of the load for a new leader, once, if the run's time budget asks for that."""

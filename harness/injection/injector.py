@@ -14,10 +14,12 @@ from dataclasses import replace
 from typing import Any, cast
 
 from crosswind._log import log, waiting_for
+from crosswind._polling import until
 from crosswind._stored_texts import HEAL_FAILED
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
+from crosswind.harness.injection.quorum import leaves_quorum
 from crosswind.harness.protocols import Cluster
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.bursts import pairs
@@ -192,10 +194,14 @@ class Injector:
             elif step.number in injected:
                 inject_step, injected_s = injected.pop(step.number)
                 heal_due_s = injected_s + step.at_s - inject_step.at_s
-                await asyncio.sleep(max(0.0, heal_due_s - now_s()))
+                await self._let_fault_last(max(0.0, heal_due_s - now_s()))
                 await self._wait_for_state(step, start_s)
                 await self.act(step)
                 await self._run_after_step()
+
+    async def _let_fault_last(self, length_s: float) -> None:
+        """Wait from the injection of a scheduled fault until its heal."""
+        await asyncio.sleep(length_s)
 
     def _record_actual_times(self, inject: Step, steps: Sequence[Step], start_s: float) -> None:
         """Record that a fault begins now, so that a replay keeps its order among the faults of a series."""
@@ -276,6 +282,31 @@ class Injector:
     async def _wait_until_served(self, within_s: float) -> bool:
         """Wait until clients are served. Return False after the timeout, or if the load has ended."""
         return not self._is_load_over and await serving(lambda: self._recorder.counts["ok"], within_s)
+
+    def _keeps_quorum(self) -> bool:
+        """Return whether a Raft must acknowledge writes under the one active fault."""
+        effects = in_force(self._cluster)
+        is_only_fault = len(self._active_faults) <= 1
+        return is_only_fault and leaves_quorum(self._cluster.nodes, effects.silenced, effects.cut)
+
+    async def _wait_for_write(
+        self, share: float = 1.0, only_while: Callable[[], bool] = lambda: True
+    ) -> None:
+        """Wait until a write succeeds, or this share of `catch_up_s` and the host's lag have passed."""
+        limit = in_force(self._cluster).limit
+        assert limit, "a run sets its limit before its faults"
+        is_over = limit.start(share)
+        earlier_count = self._write_count()
+        await until(
+            lambda: self._write_count() > earlier_count or is_over() or not only_while(),
+            math.inf,
+            POLL_S,
+            what="a write under the fault",
+        )
+
+    def _write_count(self) -> int:
+        # A user's workload does not say which of its operations write.
+        return self._recorder.writes or self._recorder.counts["ok"]
 
     def _hits_processes(self, step: Step) -> bool:
         """Return whether a fault may kill or pause processes. Every user-defined fault is assumed to do so."""

@@ -12,7 +12,7 @@ from crosswind.checkers.raft.liveness.periods import Period, limit_ns
 from crosswind.checkers.runs.writes import WriteAttempt, write_attempts
 
 # If no client tries to write for this share of the limit, the wait begins again. The cluster may have been well then.
-_MAX_PAUSE_SHARE = 1 / 3
+MAX_PAUSE_SHARE = 1 / 3
 
 
 class Wait(NamedTuple):
@@ -37,7 +37,7 @@ class Writes:
         self._attempts = write_attempts(history) if "system" in history.facts else _commands(history)
         self._recording = history.raft
         self._asked_nodes = {attempt.node for attempt in self._attempts}
-        self._max_pause_ns = _MAX_PAUSE_SHARE * limit_ns(history)
+        self._max_pause_ns = MAX_PAUSE_SHARE * limit_ns(history)
 
     def waits(self, period: Period) -> Iterator[Wait]:
         """Yield the waits of a period. Only a write that began and ended in it shows that its majority works."""
