@@ -13,8 +13,8 @@ PROGRAM = Path(__file__).parent / "your-server"
 class Store(crosswind.System):
     requires = {str(PROGRAM): "build your server, and set PROGRAM in example_raft.py"}
 
-    # EDIT: for your own messages over gRPC, write Raft("raft.proto"). JSON over HTTP, Go's net/rpc, etcd-io/raft,
-    # raft-rs and hashicorp/raft need no argument. Turn TLS off between the nodes.
+    # EDIT: for your own messages over gRPC, write Raft("raft.proto"). JSON over HTTP or TCP, Go's net/rpc,
+    # etcd-io/raft, raft-rs and hashicorp/raft need no argument. Turn TLS off between the nodes.
     raft = crosswind.Raft()
 
     # EDIT: the ports of one node. If clients and peers use the same port, name only that one.

@@ -246,7 +246,9 @@ def _lesson(finding: RunFinding) -> list[str]:
     """Describe a finding that Raft's messages prove. Nothing is left out, since each step is part of the proof."""
     lines = _wrapped(finding.headline)
     lines += [f"  {line}" for line in as_lines(finding.proof)]
-    lines += [f"  ({NOTATION})", "usual causes:"]
+    if any("@" in step.text for step in finding.proof):
+        lines.append(f"  ({NOTATION})")
+    lines.append("usual causes:")
     for cause in finding.causes:
         lines += textwrap.wrap(cause, WIDTH, initial_indent="  - ", subsequent_indent="    ")
     if effect := finding.seen_by_clients:

@@ -43,6 +43,12 @@ class _Promise(NamedTuple):
     def __str__(self) -> str:
         return f"{self.reply.sender} had acknowledged entry {self.entry_index} of term {self.entry_term}"
 
+    @property
+    def proof(self) -> tuple[Message, ...]:
+        """Return the messages to show. If the reply is not paired, the request may be one to another follower."""
+        is_to_this_node = self.request.receiver == self.reply.sender
+        return (self.request, self.reply) if is_to_this_node else (self.reply,)
+
     def is_ahead_of(self, claim: RequestVote, numbering: Numbering) -> bool:
         return (self.entry_term, self.entry_index) > numbering.last_entry(claim)
 
@@ -183,7 +189,7 @@ def vote_needs_current_log(recording: Recording, conditions: Conditions) -> Iter
             text = (
                 f"{promise}, but voted in term {claim.term} for {request.sender}, whose log {_ending(claim)}"
             )
-            yield violation("vote-for-less", text, promise.request, promise.reply, request, vote)
+            yield violation("vote-for-less", text, *promise.proof, request, vote)
 
 
 def _understated_log(
@@ -202,7 +208,7 @@ def _understated_log(
     if anomaly := fell_after_candidacy(first, promise.request, promise.reply, conditions):
         return anomaly
     text = f"{promise}, but stood for term {claim.term} with a log that {_ending(claim)}"
-    return violation("log-lost", text, promise.request, promise.reply, candidacy)
+    return violation("log-lost", text, *promise.proof, candidacy)
 
 
 def _refused_own_entry(
@@ -231,7 +237,7 @@ def _refused_own_entry(
     ):
         return None
     text = f"{promise}, but later told the same leader that it lacks entry {append.prev_log_index}"
-    return violation("log-lost", text, promise.request, promise.reply, request, refusal)
+    return violation("log-lost", text, *promise.proof, request, refusal)
 
 
 def _ending(claim: RequestVote) -> str:

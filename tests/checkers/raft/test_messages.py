@@ -177,6 +177,18 @@ def test_a_pass_says_what_replies_without_requests_leave_undecided(match, undeci
     assert "undecided" not in Story().verdicts()["monotone"].summary
 
 
+def test_a_proof_shows_no_request_that_went_to_another_follower():
+    text = """
+        a → c  AppendEntries term=1 prev=0@0 [1@1] commit=0
+        a → b  AppendEntries term=1 prev=0@0 [1@1] commit=0
+        b → a  append accepted, term=1 match=1 (one-way)
+        b      start
+        b → c  RequestVote term=2 last=0@0
+    """
+    anomaly, *_ = Story(ONLY_ELECTION + text).verdicts()["monotone"].anomalies
+    assert [(event["node"], event["to"]) for event in anomaly.events] == [("b", "a"), ("b", "c")]
+
+
 def test_a_field_that_never_occurred_proves_nothing_until_the_user_vouches_for_it():
     text = "b → c  RequestVote term=2 last=0@0"
     transport = Http(Dialect(omits_zeros=True))
