@@ -14,9 +14,9 @@ from crosswind.nemesis.raft.liveness.situations import TESTS
 pytestmark = pytest.mark.slow
 
 
-def run(name, runs, **options):
+def run(name, runs, seed=1, **options):
     return run_plan(
-        Plan("register", (f"raft-{name}",), 1, "simulator", **{**LIVENESS_SETTINGS, **options}), runs
+        Plan("register", (f"raft-{name}",), seed, "simulator", **{**LIVENESS_SETTINGS, **options}), runs
     )
 
 
@@ -28,14 +28,15 @@ def test_the_correct_code_reaches_the_situation_and_passes(name, nodes, tmp_path
 
 
 @pytest.mark.parametrize(
-    ("name", "mutant", "anomaly"),
+    ("name", "mutant", "seed", "anomaly"),
     [
-        ("longer-log-loses", "strict-vote", "no-progress"),
-        ("partial-cuts", "leads-alone", "no-progress"),
+        # Only some seeds of this test show the bug.
+        ("longer-log-loses", "strict-vote", 5, "no-progress"),
+        ("partial-cuts", "leads-alone", 1, "no-progress"),
     ],
 )
-def test_a_bug_shows_without_the_watchdog(name, mutant, anomaly, tmp_path):
-    verdicts = run(name, tmp_path, mutant=mutant).verdicts
+def test_a_bug_shows_without_the_watchdog(name, mutant, seed, anomaly, tmp_path):
+    verdicts = run(name, tmp_path, seed, mutant=mutant).verdicts
     outside = [verdict for verdict in verdicts if verdict.checker in ("availability", "recovery")]
     assert anomaly in {found.kind for verdict in outside for found in verdict.anomalies}
 
