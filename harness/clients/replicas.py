@@ -13,7 +13,7 @@ from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.clients.client import describe
 from crosswind.harness.clients.comparison import MIN_SIGHTINGS, Comparison, Sample
 from crosswind.harness.clients.load import Load
-from crosswind.harness.clients.states import NoData, WrongShape, shown_index, state_of
+from crosswind.harness.clients.states import NoData, NoPair, WrongShape, shown_index, state_of
 from crosswind.harness.clock import now_s
 from crosswind.harness.errors import MalformedStateError
 from crosswind.nemesis.in_force import in_force
@@ -51,6 +51,7 @@ class Replicas:
         self._comparison = Comparison()
         self._facts = self._comparison.facts
         self._nodes_without_replica: set[str] = set()  # `state` has last returned None for these.
+        self._nodes_without_pair: set[str] = set()  # `state` has returned something unlike a state for these.
         # The indices of the nodes that gave a state in the last comparison.
         self._indices: dict[str, tuple[int, ...]] = {}
         self._goal: _Goal | None = None
@@ -80,9 +81,23 @@ class Replicas:
         if self._state is None:
             return
         await self._compare_once()
+        if self._has_other_purpose():
+            problem = next(iter(self._facts.pop("malformed").values()))
+            self._facts["unusable"] = f"{problem}; let `state(node)` return (applied index, data)"
+            self._state = None
+            return
         if mistake := why_malformed(self._facts):
             raise MalformedStateError(mistake)
         self._load.observers.append(self._beside_load)
+
+    def _has_other_purpose(self) -> bool:
+        """Return whether `state` returns nothing like a state, in a class that does not test a Raft.
+
+        Such a class may be older than this method's meaning, and must keep working.
+        """
+        if self._load.plan.subject.declares_raft or self._facts["agreed"]:
+            return False
+        return bool(self._nodes_without_pair) and self._nodes_without_pair == set(self._facts["malformed"])
 
     async def _beside_load(self, stop: asyncio.Event) -> None:
         """Compare in the background, so that no fault has to wait for a comparison."""
@@ -260,6 +275,8 @@ class Replicas:
         except WrongShape as error:
             problems[name] = str(error)
             self._facts.setdefault("malformed", {}).setdefault(name, str(error))
+            if isinstance(error, NoPair):
+                self._nodes_without_pair.add(name)
             return None
         except Exception as error:  # A node may fail in any way. The verdict names one that never answers.
             problems[name] = hide(describe(error))

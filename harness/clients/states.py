@@ -42,6 +42,10 @@ class WrongShape(Exception):
     """Raised if `state` returns something else than an index and data. It quotes no value, which may be a secret."""
 
 
+class NoPair(WrongShape):
+    """Raised if the result does not even have two parts."""
+
+
 class NoData(WrongShape):
     """Raised if the data is None. A node may say so until it has applied its first write, also after a restart."""
 
@@ -56,7 +60,7 @@ class State(NamedTuple):
 def state_of(answer: object) -> State:
     """Return a copy of an answer of `state`. Raises WrongShape."""
     if not isinstance(answer, tuple | list) or len(answer) != 2:
-        raise WrongShape(f"it returned a value of type {type(answer).__name__} that is no pair")
+        raise NoPair(f"it returned a value of type {type(answer).__name__} that is no pair")
     index, data = answer
     parts = index if isinstance(index, tuple) else (index,)
     if not parts:

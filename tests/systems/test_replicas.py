@@ -169,6 +169,18 @@ def with_state(expression):
     return [Edit("store.py", 'return reply["applied"], reply["data"]', f"return {expression}"), WITHOUT_RAFT]
 
 
+def test_a_state_with_another_purpose_changes_no_verdict(run):
+    verdicts = run(with_state('"follower"'), "none", time_limit_s=3)
+    assert not_passed(verdicts) == []
+    assert "replicas were not compared" in " ".join(verdicts["coverage"].warnings)
+
+
+def test_a_raft_whose_state_is_no_pair_gets_an_error(run):
+    role, _ = with_state('"follower"')
+    with pytest.raises(RehearsalError, match="that is no pair"):
+        run([role], "none", time_limit_s=3)
+
+
 def test_an_index_as_text_is_an_error(run):
     with pytest.raises(
         RehearsalError, match=r"node-1 is malformed: its index has the type str, not int\. Let"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from crosswind.nemesis.raft.cluster import CANDIDACY, RaftCluster
+from crosswind.nemesis.raft.cluster import CANDIDACY, Elected, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached, NotTested
 from crosswind.nemesis.raft.scenarios.steps import (
     REQUEST_ARRIVES,
