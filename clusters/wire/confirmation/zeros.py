@@ -53,6 +53,8 @@ _BEHAVIOURS: dict[str, dict[str, _Behaviour]] = {
     "AppendEntries": {"term": _is_set, "prev_log_term": _follows_terms, "leader_commit": _grows_with_log},
     "InstallSnapshot": {"last_included_term": _is_set_term, "last_included_index": _is_set},
 }
+# These are rightly zero in the first election.
+_OF_OWN_LOG = ("last_log_term", "last_log_index")
 
 
 def unused_fields(samples: Samples) -> Iterator[Misfit]:
@@ -68,13 +70,19 @@ def unused_fields(samples: Samples) -> Iterator[Misfit]:
         numbers = unread_paths(requests)
         for field, behaves in behaviours.items():
             source = _source_of_zeros(field, requests)
-            if source is None:
+            if source is None or (field in _OF_OWN_LOG and not _has_followed_entries(requests, log)):
                 continue
             fitting = [path for path in numbers if behaves(numbers_in(path, requests), requests, log)]
             if fitting:
                 path = closest(field, fitting)
                 numbers.remove(path)
                 yield _misfit(field, source, path, requests)
+
+
+def _has_followed_entries(requests: Sequence[Sample], log: dict[int, set[int]]) -> bool:
+    """Return whether a request has a later term than some entry, so that its sender's log need not be empty."""
+    entry_terms = {term for terms in log.values() for term in terms}
+    return bool(entry_terms) and any(request.term > min(entry_terms) for request in requests)
 
 
 def _source_of_zeros(field: str, requests: Sequence[Sample]) -> str | None:

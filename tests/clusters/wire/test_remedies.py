@@ -444,6 +444,20 @@ def in_lines(path, request, reply):
     return [line(False, request), line(True, reply)]
 
 
+def test_the_empty_logs_of_the_first_election_are_not_doubted():
+    wire = Wire(Raft())
+    for slot, voter in enumerate("bc"):
+        request = {"term": 1, "lastLogIndex": 0, "lastLogTerm": 0, "peerSlot": slot}
+        wire.now_ns += 1
+        wire.carry(post("/vote", request, {"term": 1, "voteGranted": True}), "a", voter)
+    for caller, server, path, *call in calls(is_rehearsal=True):
+        if path != "/vote":
+            wire.now_ns += 1
+            wire.carry(post(path, *call), caller, server)
+    wire.flush().recorder.check_confirmed()
+    assert [setup.misfit for setup in wire.lines(Setup)] == [""]
+
+
 def test_json_lines_need_no_line():
     check_verdicts(Raft(), in_lines)
 
