@@ -167,8 +167,14 @@ def _commands(history: History, recording: Recording) -> Iterator[_Command]:
 
 def _holds(operation: Sequence[object] | None, value: object) -> bool:
     """Return whether an entry's operation has the arguments of a client's write."""
-    arguments = value if isinstance(value, list | tuple) else [value]
-    return operation is not None and list(map(str, operation[1:])) == list(map(str, arguments))
+    return operation is not None and _as_texts(operation[1:]) == _as_texts(value)
+
+
+def _as_texts(arguments: object) -> list[str]:
+    """Return arguments in a flat list. A history has those of a `cas` as [key, [expected, new]]."""
+    if isinstance(arguments, list | tuple):
+        return [text for argument in arguments for text in _as_texts(argument)]
+    return [str(arguments)]
 
 
 def _replications_ms(

@@ -3,7 +3,7 @@
 from crosswind._raft_messages import AppendEntries, AppendEntriesReply, End, Entry, Gap, Message, Setup
 from crosswind.checkers.history import History
 from crosswind.checkers.raft.messages.recording import Recording
-from crosswind.checkers.raft.times import times
+from crosswind.checkers.raft.times import _holds, times
 from crosswind.reports.terminal.times import how_long
 from tests.checkers.build import MS, append, fault, ops
 
@@ -73,3 +73,8 @@ def test_a_failover_is_timed_if_its_two_kills_never_overlap():
 
 def test_an_incomplete_recording_has_no_times():
     assert times_in([*FIRST, Gap(0, "TLS")]) is None
+
+
+def test_a_cas_is_found_in_its_entry():
+    assert _holds(("cas", "k", 1, 2), ["k", [1, 2]])
+    assert not _holds(("cas", "k", 1, 3), ["k", [1, 2]])
