@@ -70,7 +70,7 @@ FIELDS: dict[str, dict[str, Field]] = {
     "AppendEntriesReply": _REPLY
     | {
         "success": _SUCCESS,
-        "match_index": Field(int, "match(ed)?index", False),
+        "match_index": Field(int, "match(ed)?index|matched", False),
     },
     # A call of its own that says who leads, and names no entry.
     "Heartbeat": _REQUEST | {"leader_commit": _COMMIT._replace(is_required=False)},
