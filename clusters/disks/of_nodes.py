@@ -327,11 +327,11 @@ class HasDisks(ABC):
         # Some files are synced only rarely. If the chosen one is not, any other will do.
         return await self._hold_at(nodes, [syncs[turn % len(syncs)]]) or await self._hold_at(nodes, syncs)
 
-    async def stall_syncs(self, node: str) -> None:
+    async def stall_syncs(self, node: str, after: int = 0) -> None:
         points = await self.disks.points(node)
         if syncs := [point for point in points if point.startswith(("before sync ", "before syncfs "))]:
             await self.disks.record(node)
-            await self.disks.arm(node, syncs)
+            await self.disks.arm(node, syncs, nth=after + 1)
 
     async def has_stalled_sync(self, node: str) -> bool:
         return await self.disks.reached(node, 0.0) is not None

@@ -318,6 +318,11 @@ class RaftCluster:
         await self._await_ready(node)
         await self._outages.crash(node, self._crash, torn=torn)
 
+    async def kill(self, node: str) -> None:
+        """Do the same as `crash`, but keep what the node has written, even if the scenario declares a power loss."""
+        await self._await_ready(node)
+        await self._outages.crash(node, "kill")
+
     async def cut_power(self, node: str) -> None:
         """Do the same as `crash`, but discard what the node has not synced, even if the scenario declares a kill."""
         self._check_disks()
@@ -368,10 +373,10 @@ class RaftCluster:
     async def resume(self, node: str) -> None:
         await self._outages.resume(node)
 
-    async def stall_syncs(self, node: str) -> None:
-        """Keep a node's next sync from ending, until `resume_syncs` or `crash`."""
+    async def stall_syncs(self, node: str, *, after: int = 0) -> None:
+        """Keep a node's next sync from ending, until `resume_syncs` or `crash`. after: how many may end first"""
         self._check_disks()
-        await self._outages.stall_syncs(node)
+        await self._outages.stall_syncs(node, after)
 
     async def watch_for_sync(self, node: str, moments: float = 1.0) -> bool:
         """Wait a moment for a node to begin a sync after `stall_syncs`. Return whether one waits now."""

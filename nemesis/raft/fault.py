@@ -195,8 +195,6 @@ def _may_retry(miss: NotReached | None, missed: Sequence[str], *, has_time: bool
     if miss is None or not miss.is_chance:
         return False
     is_new = str(miss) not in missed
-    if isinstance(miss, RuledOut):
-        return is_new
     return has_time or (is_new and len(missed) + 1 < ATTEMPTS_FOR_NEW_MISSES)
 
 

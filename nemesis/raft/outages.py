@@ -69,9 +69,9 @@ class Outages:
             await self._cluster.resume([node])
             self._in_force.hear([node], "paused")
 
-    async def stall_syncs(self, node: str) -> None:
+    async def stall_syncs(self, node: str, after: int = 0) -> None:
         self._stalled.append(node)
-        await self._cluster.stall_syncs(node)
+        await self._cluster.stall_syncs(node, after)
 
     async def has_stalled_sync(self, node: str) -> bool:
         return node in self._stalled and await self._cluster.has_stalled_sync(node)

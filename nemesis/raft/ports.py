@@ -66,8 +66,8 @@ class CanSteerRaft(CanKill, CanPause, Protocol):
     @property
     def raft_links(self) -> RaftLinks: ...
 
-    async def stall_syncs(self, node: str) -> None:
-        """Keep the node's next sync from ending. This needs the capability "disk"."""
+    async def stall_syncs(self, node: str, after: int = 0) -> None:
+        """Let so many of the node's syncs end, but not the next one. This needs the capability "disk"."""
 
     async def has_stalled_sync(self, node: str) -> bool:
         """Return whether a sync of the node waits now."""

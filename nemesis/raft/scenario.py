@@ -30,7 +30,7 @@ class NotReached(Exception):
 class RuledOut(NotReached):
     """Raised if this Raft's design makes the scenario impossible, whatever the timing. The message says why.
 
-    is_chance: whether a further attempt must show that too
+    is_chance: whether further attempts must show that too
     """
 
     def __init__(self, reason: str, *, is_chance: bool = False) -> None:

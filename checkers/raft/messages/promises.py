@@ -249,7 +249,7 @@ def _ending(claim: RequestVote) -> str:
 def _bound_messages(recording: Recording) -> list[tuple[_Promise, _Follower, Message, Message | None]]:
     """Return each candidacy, vote and refusal with its sender's promise and state at that time, and with its request.
 
-    A reply is bound only by what was promised before its request was seen, since requests overtake each other.
+    A reply is bound only by what was promised before its request could arrive, since requests overtake each other.
     A vote that is a call of its own answers one of its candidate's requests in that term, so it gets the best of them.
     """
     refused_ids = {
@@ -286,9 +286,18 @@ def _bound_messages(recording: Recording) -> list[tuple[_Promise, _Follower, Mes
             candidacy = recording.best_claims.get((message.receiver, body.term))
             if candidacy and sender.promise and is_accepted(message):
                 bound.append((sender.promise, copy(sender), message, candidacy))
-        elif (promise := promised_before.pop(id(request), None)) and promise.term == sender.term:
+        elif promise := _binding_promise(request, promised_before.pop(id(request), None), sender):
             bound.append((promise, copy(sender), message, request))
     return bound
+
+
+def _binding_promise(request: Message, when_seen: _Promise | None, node: _Follower) -> _Promise | None:
+    """Return what a node had promised when it got a request, unless a later leader has called it since."""
+    latest = node.promise
+    # A request for a vote may have been held back for long.
+    if isinstance(request.body, RequestVote) and latest and latest.reply.seen_ns < (request.passed_ns or 0):
+        return latest
+    return when_seen if when_seen and when_seen.term == node.term else None
 
 
 def _promise_in(

@@ -90,6 +90,7 @@ class SimDisk:
         self._queue = _Batch()
         self._is_syncing = False
         self._stalls_syncs = False
+        self._syncs_before_stall = 0
         self._stalled_batch: _Batch | None = None
         self._on_synced: Synced | None = None
         self._on_records: Callable[[Sequence[Record]], None] | None = None
@@ -121,9 +122,10 @@ class SimDisk:
         if not self._is_syncing:
             self._begin_sync()
 
-    def stall_syncs(self) -> None:
-        """Keep the log's next sync from ending, until `resume_syncs`."""
+    def stall_syncs(self, after: int = 0) -> None:
+        """Let so many of the log's syncs end, and keep the next one from ending until `resume_syncs`."""
         self._stalls_syncs = True
+        self._syncs_before_stall = after
 
     @property
     def has_stalled_sync(self) -> bool:
@@ -373,9 +375,10 @@ class SimDisk:
         self._is_syncing = True
         self.unsynced = batch.records
         batch.mark = self._write_records(batch.records, batch.mark)
-        if self._stalls_syncs:
+        if self._stalls_syncs and self._syncs_before_stall == 0:
             self._stalled_batch = batch
         else:
+            self._syncs_before_stall = max(0, self._syncs_before_stall - 1)
             self._schedule_end_of_sync(batch)
 
     def _schedule_end_of_sync(self, batch: _Batch) -> None:

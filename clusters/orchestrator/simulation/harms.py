@@ -207,8 +207,8 @@ class Harms:
         self._count_healthy()
         return {node: {"slow_syncs": 0}}
 
-    async def stall_syncs(self, node: str) -> None:
-        self._nodes[node].disk.stall_syncs()
+    async def stall_syncs(self, node: str, after: int = 0) -> None:
+        self._nodes[node].disk.stall_syncs(after)
 
     async def has_stalled_sync(self, node: str) -> bool:
         return self._nodes[node].disk.has_stalled_sync

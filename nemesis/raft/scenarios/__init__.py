@@ -8,6 +8,7 @@ old_terms.py   a committed entry stays, because a leader counts replicas only fo
 repairs.py     logs that agree on an entry agree on all before it, because a replaced entry is gone for good (5.3)
 clients.py     a client gets an answer only from a node that still leads, and only for its own entry (8)
 rivals.py      the ways to keep a second candidate back while a node restarts
+pre_votes.py   the way past a pre-vote for a candidate whose log will be the lesser one
 steps.py       the steps that several of them share
 
 A timer may help to bring a step about, but it proves none. docs/database/raft-scenarios.md lists what each must prove.

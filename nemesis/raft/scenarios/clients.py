@@ -180,7 +180,8 @@ async def new_leader_read(raft: RaftCluster) -> None:
     elected = await raft.elect(successor, by=voter)
     read = await raft.begin_read(successor)
     await raft.wait(REQUEST_ARRIVES)
-    if read.done() and not read.result():
+    was_refused = read.done() and not read.result()
+    if was_refused:
         read = await _ask_follower_of_new_leader(raft, elected)
     # The voter lacks the write. So its first replies confirm the leader, but commit nothing.
     raft.connect(successor, voter)
@@ -189,6 +190,10 @@ async def new_leader_read(raft: RaftCluster) -> None:
     reply = await raft.expect(step, "append-reply", sender=voter, to=successor, where=raft.from_now())
     raft.require(step, reply.body.term <= elected.term)
     require_leader(raft, step, successor, elected.term)
+    if was_refused:
+        # The voter's reply may have given the leader a lease.
+        await raft.wait(REQUEST_ARRIVES)
+        await raft.finish(raft.read(successor))
     await raft.finish(read)
 
 

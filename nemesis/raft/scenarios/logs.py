@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from crosswind.nemesis.raft.cluster import BALLOTS, CANDIDACY, STEP_MOMENTS, RaftCluster
 from crosswind.nemesis.raft.scenario import NotReached, NotTested
+from crosswind.nemesis.raft.scenarios.pre_votes import stand_before_commit
 from crosswind.nemesis.raft.scenarios.steps import (
     REQUEST_ARRIVES,
     STRANDED_ENTRIES,
@@ -24,6 +25,7 @@ MAX_ELECTIONS = 6
 # A system that takes a snapshot after more entries than this never sends one in a scenario.
 ENTRIES_FOR_SNAPSHOT = 120
 CONCURRENT_WRITES = 8
+_PASSES_PRE_VOTE = "the node with the lesser log gets past the pre-vote"
 
 
 async def shorter_log(raft: RaftCluster) -> None:
@@ -32,11 +34,13 @@ async def shorter_log(raft: RaftCluster) -> None:
     If the voter compares only the terms of the last entries, the node wins.
     """
     candidate, voter = raft.initial_followers
-    raft.cut("append", "snapshot", to=candidate)
-    await raft.commit(raft.initial_leader)
-    raft.isolate(raft.initial_leader)
-
-    request, voters_request = await _stand_with_lesser_log(raft, candidate, voter)
+    if _PASSES_PRE_VOTE in raft.missed:
+        request, voters_request = await stand_before_commit(raft, candidate, voter, raft.initial_leader)
+    else:
+        raft.cut("append", "snapshot", to=candidate)
+        await raft.commit(raft.initial_leader)
+        raft.isolate(raft.initial_leader)
+        request, voters_request = await _stand_with_lesser_log(raft, candidate, voter)
     is_shorter = request.body.last_log_index < voters_request.body.last_log_index
     raft.require("the candidate has the shorter log", is_shorter)
 
@@ -48,14 +52,19 @@ async def older_log(raft: RaftCluster) -> None:
     """
     candidate = raft.initial_leader
     await strand_entries(raft, STRANDED_ENTRIES)
-    elected = await replace_leader(raft)
-    # A refused pre-vote need not tell the candidate the new term. A heartbeat does, and changes no log.
-    raft.release("append", sender=elected.leader, to=candidate, where=lambda append: not has_entries(append))
-    await raft.watch_for("append-reply", sender=candidate)
-    raft.isolate(elected.leader)
-    await raft.depose(candidate)
-
-    request, voters_request = await _stand_with_lesser_log(raft, candidate, elected.voter)
+    if _PASSES_PRE_VOTE in raft.missed:
+        await raft.depose(candidate)
+        request, voters_request = await stand_before_commit(raft, candidate, *raft.initial_followers)
+    else:
+        elected = await replace_leader(raft)
+        # A refused pre-vote need not tell the candidate the new term. A heartbeat does, and changes no log.
+        raft.release(
+            "append", sender=elected.leader, to=candidate, where=lambda append: not has_entries(append)
+        )
+        await raft.watch_for("append-reply", sender=candidate)
+        raft.isolate(elected.leader)
+        await raft.depose(candidate)
+        request, voters_request = await _stand_with_lesser_log(raft, candidate, elected.voter)
     is_longer = request.body.last_log_index > voters_request.body.last_log_index
     raft.require("the old leader has the longer log", is_longer)
     is_older = request.body.last_log_term < voters_request.body.last_log_term
@@ -252,6 +261,8 @@ async def _stand_with_lesser_log(raft: RaftCluster, candidate: str, voter: str) 
     else:
         raise NotReached(step)
 
+    # A pre-vote is no substitute for the vote's own comparison, because an entry may commit between the two.
+    raft.require(_PASSES_PRE_VOTE, request.kind == "vote")
     if is_granted(reply):
         raft.release(*CANDIDACY, sender=candidate, to=voter)
         raft.connect(candidate, voter)

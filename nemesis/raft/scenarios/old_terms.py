@@ -177,6 +177,12 @@ def _require_only_old_entries(raft: RaftCluster, append: Sent) -> None:
     raft.require(_TRAVELS_ALONE, _TRAVELS_ALONE in raft.missed)
     # One message cannot show that there is no limit, so the case is not ruled out.
     old_count = sum(entry.term < append.term for entry in append.body.entries)
+    stranded_count = append.body.prev_log_index + old_count - raft.last_index
+    if stranded_count < OLD_ENTRIES:
+        raise NotTested(
+            f"the leader appended only {stranded_count} entries without a majority; to test this, let it take more"
+            " writes before the first one commits"
+        )
     raise NotTested(
         f"a new leader sent {old_count} older entries in one message with an entry of its own term; to test this,"
         " let a message hold fewer entries"

@@ -19,7 +19,7 @@ _READY_ALONE = "the second candidate is ready without a leader"
 _WAITS_FOR_SYNC = "the second candidate waits for its disk, and then asks for votes"
 _GETS_PRE_VOTE = "the second candidate gets a pre-vote"
 # The longest election timeout has expired after this many moments.
-_TIMER_MOMENTS = 2.0
+TIMER_MOMENTS = 2.0
 
 
 class Rival(Protocol):
@@ -46,7 +46,7 @@ class DownRival:
             # The rival's timer expires in a pause, so that it stands before the voter does.
             await self._start_alone(raft)
             await raft.pause(self.name)
-            await raft.wait(_TIMER_MOMENTS)
+            await raft.wait(TIMER_MOMENTS)
             await raft.start(voter)
             await raft.resume(self.name)
         elif raft.attempt % 2 == 1 and _READY_ALONE in raft.missed and _counts_ticks(raft):
@@ -67,7 +67,7 @@ class DownRival:
         raft.require("the followers agree in their first election", _READY_ALONE not in raft.missed)
         await self._start_alone(raft)
         await raft.expect(step, "vote", sender=self.name, where=lambda request: request.term >= term)
-        await raft.crash(self.name)
+        await raft.kill(self.name)
 
     async def _start_alone(self, raft: RaftCluster) -> None:
         await raft.start(self.name)
@@ -82,7 +82,10 @@ class StalledRival:
 
     async def stand_after_start(self, raft: RaftCluster, voter: str, term: int) -> None:
         raft.require(_WAITS_FOR_SYNC, not raft.sent("vote", sender=self.name))
+        is_restarted = raft.from_now()
         await raft.start(voter)
+        # A node that keeps leases refuses all votes for an election timeout after its start.
+        await raft.expect("the restarted node misses a leader", "pre-vote", sender=voter, where=is_restarted)
         raft.hold("vote", sender=self.name, to=voter)
         await raft.resume_syncs(self.name)
         # A node with one thread has not noticed the restart, and may write its request to a dead connection.
@@ -102,7 +105,7 @@ class WaitingRival:
         raft.hold("vote", sender=self.name, to=voter)
         with raft.if_possible():
             await raft.deliver("the pre-vote arrives after the restart", self.pre_vote)
-        if not await raft.watch_for("vote", sender=self.name, moments=_TIMER_MOMENTS):
+        if not await raft.watch_for("vote", sender=self.name, moments=TIMER_MOMENTS):
             raise NotTested(
                 "the second candidate gave up its pre-vote while the first one's voter restarted; to test this, make"
                 " the election timeout longer than a restart",
@@ -112,23 +115,23 @@ class WaitingRival:
 
 async def keep_back_with_pre_vote(raft: RaftCluster, name: str, *, voter: str, winner: str) -> Rival:
     """Let a voter grant the rival's pre-vote, and keep the rival from using it. All messages of elections are cut."""
-    if raft.has_disks and _WAITS_FOR_SYNC not in raft.missed:
-        await raft.stall_syncs(name)
-        raft.release("pre-vote", sender=name, to=voter)
-        raft.release("pre-vote-reply", to=name)
-        await raft.expect(_GETS_PRE_VOTE, "pre-vote-reply", to=name, where=is_granted)
-        await raft.expect_sync(_WAITS_FOR_SYNC, name)
-        raft.cut("pre-vote", "pre-vote-reply")
-        return StalledRival(name)
-
-    # A node soon gives up a pre-vote. So the winner's timer expires in a pause, and it stands right afterwards.
-    await raft.pause(winner)
-    await raft.wait(_TIMER_MOMENTS)
+    may_stall = raft.has_disks and _WAITS_FOR_SYNC not in raft.missed
+    if not may_stall:
+        # A node soon gives up a pre-vote. So the winner's timer expires in a pause, and it stands right afterwards.
+        await raft.pause(winner)
+        await raft.wait(TIMER_MOMENTS)
     raft.release("pre-vote", sender=name, to=voter)
     raft.hold("pre-vote-reply", to=name, where=is_granted)
     pre_vote = await raft.expect(_GETS_PRE_VOTE, "pre-vote-reply", to=name, where=is_granted)
     raft.cut("pre-vote", "pre-vote-reply")
-    return WaitingRival(name, pre_vote)
+    if not may_stall:
+        return WaitingRival(name, pre_vote)
+
+    # A node may also sync before it asks for pre-votes, so the stall begins only now.
+    await raft.stall_syncs(name)
+    await raft.deliver(_GETS_PRE_VOTE, pre_vote)
+    await raft.expect_sync(_WAITS_FOR_SYNC, name)
+    return StalledRival(name)
 
 
 def _counts_ticks(raft: RaftCluster) -> bool:

@@ -16,7 +16,7 @@ from crosswind.harness.search.replay import replay
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.raft import fault
 from crosswind.nemesis.raft.fault import ALL_SCENARIOS
-from crosswind.nemesis.raft.scenario import NotReached, RuledOut
+from crosswind.nemesis.raft.scenario import NotReached
 from crosswind.nemesis.raft.scenarios import SCENARIOS
 from crosswind.reports.terminal.text import failure
 from crosswind.system.loading import word_of
@@ -153,12 +153,6 @@ def test_a_step_that_is_missed_for_the_first_time_earns_an_attempt_however_late(
     assert fault._may_retry(miss, ["another step"], has_time=False)
     assert not fault._may_retry(miss, ["a step"], has_time=False)
     assert fault._may_retry(miss, ["a step"], has_time=True)
-
-
-def test_a_design_that_rules_a_case_out_must_show_that_twice():
-    miss = RuledOut("a reason", is_chance=True)
-    assert fault._may_retry(miss, [], has_time=False)
-    assert not fault._may_retry(miss, ["a reason"], has_time=True)
 
 
 @pytest.mark.parametrize(
