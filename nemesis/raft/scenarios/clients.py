@@ -18,6 +18,7 @@ from crosswind.nemesis.raft.traffic import Sent
 
 # The first index may go to the successor's empty entry, which many systems never pass to their state machine.
 _WAITING_WRITES = 2
+_READS_FOR_LEASE = 4
 _STILL_WAITS = "the old leader's client still waits after the election"
 _ANSWERS_READS = "the successor or its follower answers a read"
 
@@ -191,10 +192,12 @@ async def new_leader_read(raft: RaftCluster) -> None:
     raft.require(step, reply.body.term <= elected.term)
     require_leader(raft, step, successor, elected.term)
     if was_refused:
-        # The voter's reply may have given the leader a lease.
-        await raft.wait(REQUEST_ARRIVES)
-        await raft.finish(raft.read(successor))
+        # The voter's reply may give the leader a lease. That is short, and no message shows when it begins.
+        for _ in range(_READS_FOR_LEASE):
+            raft.read(successor)
+            await raft.wait(REQUEST_ARRIVES / 2)
     await raft.finish(read)
+    await raft.wait_for_clients()
 
 
 async def _ask_follower_of_new_leader(raft: RaftCluster, elected: Elected) -> asyncio.Task[bool]:
