@@ -27,6 +27,8 @@ type peer struct {
 	http string
 }
 
+var trailingLogs = flag.Uint64("trailing-logs", 50, "how many entries a snapshot leaves in the log")
+
 func main() {
 	name := flag.String("name", "", "this node")
 	listenRaft := flag.String("raft", "", "the address to listen on for Raft")
@@ -60,7 +62,7 @@ func (n *node) start(listen string, all []raft.Server, joins bool) {
 	config.HeartbeatTimeout, config.ElectionTimeout = electionTimeout, electionTimeout
 	config.LeaderLeaseTimeout = electionTimeout
 	// Snapshots are frequent and the log is short, so that a run of seconds has what takes hours in production.
-	config.SnapshotInterval, config.SnapshotThreshold, config.TrailingLogs = 250*time.Millisecond, 100, 50
+	config.SnapshotInterval, config.SnapshotThreshold, config.TrailingLogs = 250*time.Millisecond, 100, *trailingLogs
 
 	store, err := boltdb.New(boltdb.Options{Path: "raft.db", NoSync: bug == noSync})
 	must(err)

@@ -18,6 +18,8 @@ from crosswind.system.interface import Fail, Network, Node, System
 
 PROGRAM = Path(__file__).resolve().parents[2] / "build" / "raft-store" / "store"
 BUG = "RAFT_STORE_BUG"
+# A large number avoids a bug of the library itself (docs/found/hashicorp-snapshots.md).
+TRAILING_LOGS = "RAFT_STORE_TRAILING_LOGS"
 
 
 class RaftStore(System):
@@ -34,6 +36,7 @@ class RaftStore(System):
             f"-http={node.listen['http']}",
             f"-join={node.joins}",
             f"-bug={os.environ.get(BUG, '')}",
+            f"-trailing-logs={os.environ.get(TRAILING_LOGS, '50')}",
             *(f"{peer.name},{peer.address['raft']},{peer.address['http']}" for peer in nodes),
         ]
 

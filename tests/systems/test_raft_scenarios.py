@@ -11,6 +11,7 @@ from benchmarks.etcd_raft_store.build import build as build_on_etcd_raft
 from benchmarks.etcd_raft_store.mistakes import MISTAKES
 from benchmarks.raft_store.__main__ import build as build_hashicorp
 from benchmarks.raft_store.recorded import RecordedStore
+from benchmarks.raft_store.store import TRAILING_LOGS
 from benchmarks.scenarios.bugs import BUGS, SLOW_SENDERS, Edit, build
 from benchmarks.scenarios.liveness_bugs import LIVENESS_BUGS
 from crosswind.checkers.verdict import Validity
@@ -125,8 +126,10 @@ def test_figure_eight_is_found_although_a_leader_begins_with_an_empty_entry(tmp_
 
 @pytest.mark.long
 @pytest.mark.usefixtures("go")
-def test_figure_eight_counts_on_hashicorps_library():
+def test_figure_eight_counts_on_hashicorps_library_and_shows_its_known_bug(monkeypatch):
     build_hashicorp()
+    assert Validity.NO in validities(word_of(RecordedStore), "figure-eight")
+    monkeypatch.setenv(TRAILING_LOGS, "1000")
     assert first_verdict(word_of(RecordedStore), "figure-eight") is Validity.YES
 
 
@@ -191,7 +194,8 @@ def test_figure_eight_holds_back_what_a_leader_sends_behind_the_old_entry(
 
 @pytest.mark.long
 @pytest.mark.usefixtures("go")
-def test_hashicorps_library_passes_them_all():
+def test_hashicorps_library_passes_them_all_if_it_keeps_its_log(monkeypatch):
+    monkeypatch.setenv(TRAILING_LOGS, "1000")
     build_hashicorp()
     result = crosswind.run(RecordedStore, nemesis="raft", seed=1, network="proxies")
     assert {step.target for step in result.schedule} == {scenario.name for scenario in SCENARIOS}
