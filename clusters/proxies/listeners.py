@@ -250,16 +250,21 @@ class Doors(Routes):
         )
 
     def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
-        """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket already."""
+        """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket or is ending."""
         inodes = [inode_of(*pair) for pair in ends]
         # Only a search of all the nodes' files shows that none has a socket, and a database has thousands. So the
         # sockets of the test, which has started this process, are ruled out first.
-        owners = self._owners.find(set(inodes) - sockets_of(os.getppid()))
+        unknown_inodes = set(inodes) - sockets_of(os.getppid())
+        owners = self._owners.find(unknown_inodes)
+        # The last call of a killed node must not pass for a client's, since no fault or recording would then see it.
+        unowned_inodes = unknown_inodes - set(owners)
+        hidden_inodes = unowned_inodes if unowned_inodes and self._owners.is_any_ending() else set()
         for (source, target), inode in zip(ends, inodes, strict=True):
             source_host, _ = source
             if node := owners.get(inode) or self._node_at.get(source_host):
                 yield node
-            elif inode_of(source, target):  # the socket was open during the search, so no node has it
+            elif inode not in hidden_inodes and inode_of(source, target):
+                # The socket was open during the search, so no node has it.
                 yield CLIENT
             else:
                 yield None

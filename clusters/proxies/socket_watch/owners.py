@@ -17,6 +17,8 @@ class Owners:
     def __init__(self, members: Callable[[], Mapping[int, str]]) -> None:
         self._members = members
         self._known_processes: Mapping[int, str] = {}
+        # Processes that were known before a search. They stay here for as long as they are ending.
+        self._earlier_pids: set[int] = set()
 
     def find(self, inodes: Collection[int]) -> dict[int, str]:
         """Return {inode: node} for each given socket that belongs to a node."""
@@ -34,13 +36,18 @@ class Owners:
                         return owners
         return owners
 
+    def is_any_ending(self) -> bool:
+        """Return whether a node's process is ending. /proc then hides its sockets, although they are still open."""
+        self._earlier_pids = set(filter(_is_ending, self._earlier_pids | set(self._known_processes)))
+        return bool(self._earlier_pids)
+
     def glance(self) -> dict[int, str]:
         """Return {inode: node} for all sockets of the known processes, without searching for new processes."""
         return {inode: node for pid, node in self._known_processes.items() for inode in sockets_of(pid)}
 
     def hidden(self) -> set[tuple[int, str]]:
         """Return (pid, node) of the running processes whose sockets only root may see."""
-        self._known_processes = self._members()
+        self._list_processes()
         return {(pid, node) for pid, node in self._known_processes.items() if _is_hidden(pid)}
 
     def _processes(self) -> Iterator[tuple[int, str]]:
@@ -50,8 +57,13 @@ class Owners:
         """
         earlier_processes = self._known_processes
         yield from earlier_processes.items()
-        self._known_processes = self._members()
+        self._list_processes()
         yield from self._known_processes.items() - earlier_processes.items()
+
+    def _list_processes(self) -> None:
+        earlier_pids = self._earlier_pids | set(self._known_processes)
+        self._known_processes = self._members()
+        self._earlier_pids = set(filter(_is_ending, earlier_pids - set(self._known_processes)))
 
 
 def sockets_of(pid: int) -> set[int]:
@@ -65,6 +77,18 @@ def _is_hidden(pid: int) -> bool:
         return not os.access(f"/proc/{pid}/fd", os.R_OK) and bool(Path(f"/proc/{pid}/cmdline").read_bytes())
     except OSError:
         return False
+
+
+def _is_ending(pid: int) -> bool:
+    """Return whether a process has given up its memory, and may not have closed all its files yet."""
+    try:
+        if Path(f"/proc/{pid}/cmdline").read_bytes():
+            return False
+        status = Path(f"/proc/{pid}/status").read_bytes()
+    except OSError:
+        return False
+    # The first thread is a zombie while the others still end.
+    return not (b"State:\tZ" in status and b"Threads:\t1\n" in status)
 
 
 def _files(pid: int) -> Iterator[str]:

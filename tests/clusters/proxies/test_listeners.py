@@ -13,6 +13,7 @@ from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.proxies.listeners import Doors, lease
 from crosswind.clusters.proxies.socket_watch.harmless import Harmless
+from crosswind.clusters.proxies.socket_watch.owners import sockets_of
 from crosswind.nemesis.evidence import not_held, not_slowed
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs sock_diag")
@@ -193,6 +194,24 @@ def test_a_caller_that_has_closed_does_not_pass_a_cut(link):
         lab.do("a", LISTEN)
         lab.do(link[0], f"{SEND}; c.close()")
         await lab.doors.cut([link], "packets")
+        await until_held(lab)
+        assert not any(facts["passed_bytes"] for facts in lab.doors.facts(TO_A).values())
+
+    in_lab(test)
+
+
+@pytest.mark.slow
+def test_a_caller_whose_process_is_ending_does_not_pass_a_cut():
+    async def test(lab):
+        lab.do("a", LISTEN)
+        lab.do("b", f"{SEND}; import _thread, ctypes, time; _thread.start_new_thread(time.sleep, (60,))")
+        # As in a killed process for a moment, the first thread is gone, and another still has the socket.
+        puppet = lab.puppets["b"]
+        print("ctypes.CDLL(None).pthread_exit(0)", file=puppet.stdin, flush=True)
+        while sockets_of(puppet.pid):
+            os.sched_yield()
+
+        await lab.doors.cut([("b", "a")], "packets")
         await until_held(lab)
         assert not any(facts["passed_bytes"] for facts in lab.doors.facts(TO_A).values())
 
