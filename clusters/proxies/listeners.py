@@ -250,7 +250,7 @@ class Doors(Routes):
         )
 
     def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
-        """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket or is ending."""
+        """Yield the node that opened each connection, or CLIENT; None if it has closed its socket, or is ending."""
         inodes = [inode_of(*pair) for pair in ends]
         # Only a search of all the nodes' files shows that none has a socket, and a database has thousands. So the
         # sockets of the test, which has started this process, are ruled out first.
