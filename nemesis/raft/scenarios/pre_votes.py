@@ -20,6 +20,8 @@ async def stand_before_commit(
         request = await _hold_request(raft, candidate, voter, leader)
         await _commit(raft, leader, voter)
         raft.isolate(leader)
+        # A message that is kept back may break the connection on which the voter's reply has to travel.
+        raft.release("pre-vote", "vote-reply", sender=voter, to=candidate)
         # A voter that has recently heard a leader may refuse for that reason alone.
         voters_request = await raft.expect(
             "the voter misses its leader", "pre-vote", sender=voter, where=raft.from_now()

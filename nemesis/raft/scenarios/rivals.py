@@ -83,6 +83,8 @@ class StalledRival:
     async def stand_after_start(self, raft: RaftCluster, voter: str, term: int) -> None:
         raft.require(_WAITS_FOR_SYNC, not raft.sent("vote", sender=self.name))
         is_restarted = raft.from_now()
+        # A message that is kept back may break the connection on which the voter's reply has to travel.
+        raft.release("pre-vote", sender=voter, to=self.name)
         await raft.start(voter)
         # A node that keeps leases refuses all votes for an election timeout after its start.
         await raft.expect("the restarted node misses a leader", "pre-vote", sender=voter, where=is_restarted)
