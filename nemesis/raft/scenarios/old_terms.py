@@ -185,7 +185,7 @@ def _require_only_old_entries(raft: RaftCluster, append: Sent) -> None:
         )
     raise NotTested(
         f"a new leader sent {old_count} older entries in one message with an entry of its own term; to test this,"
-        " let a message hold fewer entries"
+        " let a message hold fewer entries, or add --value-bytes=10000 if its limit is in bytes"
     )
 
 
