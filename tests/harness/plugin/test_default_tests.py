@@ -193,7 +193,9 @@ def test_a_bug_fails_by_its_rule_and_a_case_that_is_ruled_out_is_skipped(pyteste
         system = build(pytester.path / "store", bug.edits)
     flags = ("-m", "nemesis", f"--system={system}")
 
-    done = pytester.runpytest_subprocess(*flags, "-k", "shorter-log or figure-eight", "--junitxml=junit.xml")
+    done = pytester.runpytest_subprocess(
+        *flags, "-k", "shorter-log or winner-restarts", "--junitxml=junit.xml"
+    )
     done.assert_outcomes(failed=1, skipped=1)
     done.stdout.fnmatch_lines(
         ["FAIL  A vote goes only *", "shown by: shorter-log", "*--nemesis=raft-shorter-log*"]
