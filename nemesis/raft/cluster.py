@@ -311,15 +311,13 @@ class RaftCluster:
 
         torn: whether a power loss leaves zeros where the node has appended to a file without a sync
         """
-        if self._crash is None:
-            raise TypeError(
-                'this scenario ends a node, so it needs @raft_scenario(crash="kill") or "power-off"'
-            )
+        how = self._declared_crash()
         await self._await_ready(node)
-        await self._outages.crash(node, self._crash, torn=torn)
+        await self._outages.crash(node, how, torn=torn)
 
     async def kill(self, node: str) -> None:
         """Do the same as `crash`, but keep what the node has written, even if the scenario declares a power loss."""
+        self._declared_crash()
         await self._await_ready(node)
         await self._outages.crash(node, "kill")
 
@@ -328,6 +326,14 @@ class RaftCluster:
         self._check_disks()
         await self._await_ready(node)
         await self._outages.crash(node, "power-off")
+
+    def _declared_crash(self) -> Crash:
+        """Return how the scenario ends nodes. Raises TypeError if it has declared none."""
+        if self._crash is None:
+            raise TypeError(
+                'this scenario ends a node, so it needs @raft_scenario(crash="kill") or "power-off"'
+            )
+        return self._crash
 
     async def _await_ready(self, node: str) -> None:
         is_ready = await self._until(lambda: self.is_ready(node), self._timeout_s)
