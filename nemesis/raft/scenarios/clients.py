@@ -20,6 +20,10 @@ from crosswind.nemesis.raft.traffic import Sent
 _WAITING_WRITES = 2
 _READS_FOR_LEASE = 4
 _STILL_WAITS = "the old leader's client still waits after the election"
+_CLIENTS_ARE_GONE = (
+    "the old leader's clients no longer waited when its successor called; if a timeout has ended their requests, make"
+    " it longer than two elections"
+)
 _ANSWERS_READS = "the successor or its follower answers a read"
 
 
@@ -66,7 +70,8 @@ async def replaced_entry(raft: RaftCluster) -> None:
 
     If it answers whenever that index is applied, it acknowledges a write that is lost.
     """
-    if _STILL_WAITS not in raft.missed:
+    # If the leader steps down too soon for the second way, the first gets another try. Its election may have been slow.
+    if _STILL_WAITS not in raft.missed or _CLIENTS_ARE_GONE in raft.missed:
         writes = await strand_entries(raft, _WAITING_WRITES)
         elected = await replace_leader(raft)
     else:
@@ -104,6 +109,8 @@ async def replaced_entry(raft: RaftCluster) -> None:
     # The read can show a lost write only after its acknowledgement.
     await raft.finish(*writes)
     await read_back(raft, elected)
+    if not is_waiting and _CLIENTS_ARE_GONE in raft.missed:
+        raise NotTested(_CLIENTS_ARE_GONE)
     raft.require(_STILL_WAITS, is_waiting)
 
 
@@ -117,10 +124,7 @@ async def _write_at_deposed_leader(raft: RaftCluster) -> list[asyncio.Task[bool]
         where=lambda sent: sent.kind in CANDIDACY or raft.has_new_entry(sent),
     )
     if request.kind in CANDIDACY:
-        raise NotTested(
-            "the old leader's clients no longer waited when its successor called; if a timeout has ended their"
-            " requests, make it longer than two elections"
-        )
+        raise NotTested(_CLIENTS_ARE_GONE, is_chance=True)
     return writes
 
 
