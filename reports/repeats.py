@@ -1,4 +1,4 @@
-"""What the earlier runs of an automatic repeat saw. A later run never erases that."""
+"""The record of the runs before an automatic repeat, which keeps their results from being erased."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ class Read(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """What a reply answers.
+    """The request that a reply answers, and how it was found.
 
     request:    None if that is not Raft's, or not known
     is_by_id:   whether the reply names its request
@@ -61,7 +61,7 @@ class Answer(NamedTuple):
 
 
 class Pairing:
-    """What the streams of one system share. `in_order` is that of `crosswind.Raft`.
+    """The state of pairing that all streams of one system share. `in_order` is that of `crosswind.Raft`.
 
     has_ids:       whether a reply has repeated the id of a waiting request. Until then, that field may mean anything
     contradiction: why `in_order` is wrong, with a remedy, if the messages have shown that
